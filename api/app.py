@@ -48,6 +48,7 @@ from api.rest.operations.snapshots import SnapshotRoutes
 from api.rest.operations.upgrade import UpgradeRoutes
 from api.rest.outposts import OutpostRoutes
 from api.rest.owners import OwnerRoutes
+from api.rest.previews import PreviewRoutes
 from api.rest.protection import ProtectionRoutes
 from api.rest.public_keys import AuthorityRoutes, SshRoutes
 from api.rest.quotas import QuotaRoutes
@@ -138,6 +139,7 @@ def create_app(
         LastUseRoutes(service).router,
         QuotaRoutes(service).router,
         MissingFileRoutes(service).router,
+        PreviewRoutes(service, config).router,
         SearchRoutes(service, web.workers if web else None).router,
         HookRoutes(service, config).router,
         SnapshotRoutes(service).router,

@@ -122,6 +122,7 @@ from node.service.repositories.fork import Forks
 from node.service.repositories.names import NameService
 from node.service.repositories.owner_renames import OwnerRenames
 from node.service.repositories.snapshots import NodeSnapshots
+from node.service.repositories.sweeps import Sweeps
 from node.service.routing import NodeRouting
 from node.service.slow_disk import SlowDisk
 from node.service.write.client_pushes import ClientPushes
@@ -477,7 +478,7 @@ class Housekeeping:
         replicas, report = replication.replicas, activity.report
         self.usage = Usage(env.clock, storage, base.tasks)
         self.old_history = HistoryCompaction(env, storage.journal, report, replicas)
-        replacing = PackReplacement(env, storage, cluster, replicas, replication.distributor)
+        self.replacing = replacing = PackReplacement(env, storage, cluster, replicas, replication.distributor)
         self.packing = PackScheduler(env, storage, cluster, report, replicas, replacing, git.writes.limiter, base.tasks)
 
 
@@ -523,6 +524,7 @@ def _client_service(
         names=names,
         owners=OwnerRenames(env, cluster.catalog, journal.levels, access, writer, names.transitions),
         forks=Forks(env, storage, cluster.catalog, replicas, distributor, reads, writes, access, names, quotas),
+        sweeps=Sweeps(env, storage, cluster.peers, reads, writes, contents, housekeeping.replacing),
         snapshots=NodeSnapshots(env, storage, cluster, transfers, replicas, reads, writes),
         edits=edits,
         departures=Departures(env.config, journal, cluster, access, edits, writer, git.directory, locks, admin.cleanup),

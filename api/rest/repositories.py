@@ -96,6 +96,7 @@ class EditRepository(msgspec.Struct, forbid_unknown_fields=True, frozen=True):
 
 class SweepRepository(msgspec.Struct, forbid_unknown_fields=True, frozen=True):
     now: bool = False
+    delete_orphans: bool | msgspec.UnsetType = msgspec.UNSET
 
 
 CREATE_BODY = {
@@ -149,7 +150,12 @@ SWEEP_BODY = {
     "type": "object",
     "additionalProperties": False,
     "properties": {
-        "now": {"type": "boolean", "description": "Keep only what refs reach now, not what they reached within sweep_days."}
+        "now": {"type": "boolean", "description": "Keep only what refs reach now, not what they reached within sweep_days."},
+        "delete_orphans": {
+            "type": "boolean",
+            "description": "Also delete the large files to which the repository has no pointer, although other repositories "
+            "may use them through lfs.url. The default is the value of now.",
+        },
     },
     "example": {"now": False},
 }
@@ -284,8 +290,9 @@ class RepositoryRoutes:
 
     async def sweep(self, request: Request, name: Name) -> Response:
         """Start removing unreachable objects. Pushes continue meanwhile. ``GET`` on this path shows whether it has finished."""
-        now = (await read_json(request, SweepRepository, self._config)).now
-        outcome = await self._service.writes.mark(name, by=by(request), now=now)
+        asked = await read_json(request, SweepRepository, self._config)
+        orphans = asked.now if asked.delete_orphans is msgspec.UNSET else asked.delete_orphans
+        outcome = await self._service.sweeps.start(name, by=by(request), now=asked.now, orphans=orphans)
         note(request, outcome)
         match outcome.kind:
             case OutcomeKind.COMMITTED:
@@ -425,7 +432,10 @@ class RepositoryRoutes:
             packs=len(packs),
             size=sum(map(size_of, packs)),
             done_bytes=sum(map(size_of, register.needs(register.marked).packs)) if register.marked_packs else 0,
+            large_files=len(register.files),
         )
+        if (deleted := await self._service.sweeps.dropped_count(register)) is not None:
+            shown["large_files_deleted"] = deleted
         return answer(shown, headers=read_headers(register, fresh.consistency))
 
     async def history(

@@ -132,7 +132,18 @@ class Replicas(TypedDict):
     replicas: list[ReplicaState]
 
 
-@example({"repo_id": "alice/project", "marked": 43, "running": False, "packs": 1, "size": 123456, "done_bytes": 0})
+@example(
+    {
+        "repo_id": "alice/project",
+        "marked": 43,
+        "running": False,
+        "packs": 1,
+        "size": 123456,
+        "done_bytes": 0,
+        "large_files": 3,
+        "large_files_deleted": 1,
+    }
+)
 class SweepState(TypedDict):
     """The last sweep of a repository."""
 
@@ -143,6 +154,10 @@ class SweepState(TypedDict):
     size: Annotated[int, "Bytes of the packs that the repository has now, with their indexes."]
     done_bytes: NotRequired[
         Annotated[int, "While a sweep runs: bytes of the pieces and pushes that were stored since it began."]
+    ]
+    large_files: NotRequired[Annotated[int, "How many large files the repository has now."]]
+    large_files_deleted: NotRequired[
+        Annotated[int, "How many large files the sweep has deleted. Absent if this node lacks that part of the history."]
     ]
 
 

@@ -50,7 +50,7 @@ def prune(url: NodeUrl, output: Output, *, delete: Annotated[bool, typer.Option(
             failed = f"stopped after {counted(len(files), 'file')}" if files else "the bucket was not pruned"
             files += answer.require(failed, UnneededFiles)["files"]
     what = f"{counted(len(files), 'file')}, {sum(file['size_bytes'] for file in files) / 1e6:,.1f} MB"
-    if files and not delete and not output.as_json:
+    if files and not output.as_json:
         output.result(files, table(("file", "bytes", "upload"), [tuple(file.values()) for file in files]))
     told = f"deleted {what}" if delete else f"no repository refers to {what}; delete them with: gitquorum lfs prune --yes"
     output.result(files, told if files else "the bucket has no unreferenced file older than a day")

@@ -24,6 +24,18 @@ class NextPiece:
     left_bytes: int
 
 
+@dataclass(frozen=True, slots=True)
+class Reach:
+    """What some roots reach in a repository's packs."""
+
+    size_bytes: int = 0
+    """The packed size of the reachable objects."""
+    reached_files: AbstractSet[Digest] = frozenset()
+    """The large files that have a reachable pointer."""
+    named_files: AbstractSet[Digest] = frozenset()
+    """The large files that have any pointer."""
+
+
 class Repacker(Protocol):
     """Runs at most one job and one bitmap build at a time, at lowest priority (K8). Raises ``PackRefused``/``StorageError``."""
 
@@ -70,6 +82,10 @@ class Repacker(Protocol):
 
     async def reached_bytes(self, name: str, roots: Collection[Oid]) -> int:
         """Returns the total packed size, in bytes, of the objects reachable from ``roots``."""
+        ...
+
+    async def reach(self, name: str, packs: Sequence[PackRef], roots: Collection[Oid]) -> Reach:
+        """Walks the packs from ``roots`` for a waiting client: verifies no checksums and does not wait for other jobs."""
         ...
 
     async def in_bitmap(self, name: str) -> AbstractSet[str]:

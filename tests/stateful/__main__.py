@@ -11,8 +11,8 @@ from collections import Counter
 from dataclasses import dataclass, field
 
 from tests.longruns.accidents.deployment import Violation
+from tests.stateful.fixes import FIXES
 from tests.stateful.machine import SUBJECTS, explore, replay
-from tests.stateful.rights.fixes import FIXES
 from tests.stateful.scenario import Scenario, Step
 
 EXTRA_SCENARIOS_MAX = 10

@@ -43,6 +43,8 @@ class Repository:
     refs: dict[str, Commit | Tag] = field(default_factory=dict)
     unreferenced: dict[Commit, float] = field(default_factory=dict)
     """When a ref last stopped pointing to each commit."""
+    orphans: set[bytes] = field(default_factory=set)
+    """The content of the large files that were uploaded without a pointer."""
     statuses: dict[Commit, Statuses] = field(default_factory=dict)
     releases: dict[int, Release] = field(default_factory=dict)
     latest_release: int | None = None
@@ -68,7 +70,8 @@ class Repository:
 
     @property
     def _content(self):
-        return self.head, self.refs, self.releases, {commit: each.latest for commit, each in self.statuses.items()}
+        statuses = {commit: each.latest for commit, each in self.statuses.items()}
+        return self.head, self.refs, self.releases, self.orphans, statuses
 
     @property
     def commits(self):

@@ -11,7 +11,7 @@ import sys
 import pytest
 
 from tests import ROOT
-from tests.stateful.rights.fixes import FIXES
+from tests.stateful.fixes import FIXES
 
 pytestmark = pytest.mark.slow
 

@@ -16,6 +16,7 @@ from node.command.client import PROBE_S, Body, NodeSilent, first_alive, request
 from node.command.cluster.stored import HEALTHY_PAGES_MAX, in_order, stranded_pages
 from node.command.options import At, Confirm, From, NodeName, NodeUrl, home_of, url_of
 from node.command.output import CommandError, Exit, Output, table
+from node.command.previews import DryRun, show_dry_run
 from node.command.remote.urls import node_url
 from node.command.repo.repositories import counted
 from node.common.platform.installation import helm_release
@@ -162,6 +163,7 @@ def set_replicas(
     number: Annotated[str, typer.Argument(metavar="N|all", help="Three replicas survive one failure, and five survive two.")],
     output: Output,
     confirm: Confirm,
+    dry_run: DryRun = False,
 ) -> None:
     """Set how many nodes store each repository."""
     if number != "all" and not (number.isdecimal() and int(number) > 0):
@@ -172,6 +174,13 @@ def set_replicas(
     if after < before:
         failures = counted((after - 1) // 2, "failed node")
         output.warning(f"With {counted(after, 'replica')} instead of {before}, a repository survives {failures}.")
+    surplus = counted(max(0, before - after), "copy", "copies")
+    statement = f"This deletes {surplus} of each repository, and keeps {after}."
+    if dry_run:
+        show_dry_run({"replicas_before": before, "replicas": after}, [statement], output)
+        return
+    if after < before:
+        output.progress(statement)
         confirm("Delete the other copies?")
     show(set_placement(url, {"replicas": replicas}), output)
 

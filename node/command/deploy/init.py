@@ -10,7 +10,7 @@ import typer
 from node.command.deploy.compose import ComposeOptions, init_compose
 from node.command.deploy.helm import init_helm
 from node.command.deploy.machines import init_machines
-from node.command.local.down import purge_question
+from node.command.local.down import confirm_purge
 from node.command.local.home import Home
 from node.command.local.init import init as init_local
 from node.command.machine_node import BesideService, MachineNode, as_owner_of
@@ -99,8 +99,8 @@ def init(
     elif given.url:
         made = init_machines(Path.cwd(), given.url, given.cluster, output)
     else:
-        if given.force and (question := purge_question(home)):
-            confirm(question)
+        if given.force:
+            confirm_purge(home, output, confirm)
         made = _init_local(home, given, output)
     output.result(made)
 

@@ -5,6 +5,7 @@ never the whole folder: ``--directory`` may name a folder with other files in it
 """
 
 import shutil
+from collections.abc import Callable
 from typing import Annotated, Any
 
 import typer
@@ -15,7 +16,8 @@ from node.command.local.home import Cluster, Home
 from node.command.machine_node import BesideService
 from node.command.observability import programs
 from node.command.options import Confirm
-from node.command.output import Exit, Output
+from node.command.output import CommandError, Exit, Output
+from node.command.previews import DryRun, show_dry_run
 from node.command.repo.repositories import counted
 from node.command.setup import service
 from node.storage.reset import former_data
@@ -29,10 +31,17 @@ def command(
     output: Output,
     confirm: Confirm,
     purge: Annotated[bool, typer.Option("--purge", help="Also delete repositories, keys and configuration.")] = False,
+    dry_run: DryRun = False,
 ) -> None:
     """Stop all nodes and the cluster's own broker."""
-    if purge and (question := purge_question(home)):
-        confirm(question)
+    if dry_run and not purge:
+        raise CommandError("--dry-run needs --purge; without it, down deletes nothing", Exit.USAGE)
+    if dry_run:
+        statement = _purge_statement(home) or f"There is no cluster in {home.folder}."
+        show_dry_run({"folder": str(home.folder), "repositories": _stored_names(home)}, [statement], output)
+        return
+    if purge:
+        confirm_purge(home, output, confirm)
     output.result(down(home, output, purge=purge))
 
 
@@ -58,18 +67,29 @@ def down(home: Home, output: Output, *, purge: bool = False) -> dict[str, Any]:
     return {**how, "purged": purge}
 
 
-def purge_question(home: Home) -> str:
-    """Returns the confirmation prompt for a purge, listing the data to delete. Returns an empty string if there is no data."""
+def confirm_purge(home: Home, output: Output, confirm: Callable[[str], None]) -> None:
+    """States what a purge deletes, even where nobody is asked."""
+    if statement := _purge_statement(home):
+        output.progress(statement)
+        confirm("Delete it?")
+
+
+def _stored_names(home: Home) -> list[str]:
+    found = {f"{path.parent.name}/{path.stem}" for folder in home.node_folders for path in folder.glob("data/[!.]*/*.git")}
+    return sorted(found - {str(ACCESS_REPOSITORY)})
+
+
+def _purge_statement(home: Home) -> str:
+    """Lists the data that a purge deletes. Returns an empty string if there is no data."""
     if not (folders := home.node_folders):
         return ""
-    found = {f"{path.parent.name}/{path.stem}" for folder in folders for path in folder.glob("data/[!.]*/*.git")}
     aside = any(former_data(folder / "data") or any(folder.glob("data/.rescued/*.git-*")) for folder in folders)
-    names = sorted(found - {str(ACCESS_REPOSITORY)})
+    names = _stored_names(home)
     listed = f" ({', '.join(names[:NAMES_MAX])}{', …' * (len(names) > NAMES_MAX)})" if names else ""
     return (
         f"This permanently deletes the cluster in {home.folder}: {counted(len(names), 'repository', 'repositories')}{listed}, "
         f"{'the repositories in .former and .rescued, ' * aside}"
-        f"all accounts, and the keys and configuration of {counted(len(folders), 'node')}.\nDelete it?"
+        f"the large files on its disks, all accounts, and the keys and configuration of {counted(len(folders), 'node')}."
     )
 
 

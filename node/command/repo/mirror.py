@@ -59,10 +59,14 @@ def mirror(
         if (found := get(url, path_of(repository), local=local)).ok:
             _follow_format(copy, found.body_as(Repository))
         source.fetch(copy.path, ["+refs/*:refs/*"])
-    _follow(copy, url, get(url, path_of(repository), local=local).require(f"{target} may lack large files", Repository))
+    stored = get(url, path_of(repository), local=local).require(f"{target} may lack large files", Repository)
+    _follow(copy, url, stored)
     storage = copy.path / "lfs"
-    wanted = [each for each in pointers_in(copy, copy.refs().values()) if not each.is_in(storage)]
+    pointers = pointers_in(copy, copy.refs().values())
+    wanted = [each for each in pointers if not each.is_in(storage)]
     lacking = download_all(url, str(repository), headers, wanted, storage, output)
+    if stored.get("large_files", 0) > len(pointers):
+        output.progress(f"{name} also stores large files that its commits do not point to; a mirror leaves those out")
     result = {"repo_id": str(repository), "folder": str(target), "new": new}
     report(result, f"{'mirrored' if new else 'updated'} {name}: {target}", lacking, output, accepted=missing_files)
 

@@ -53,7 +53,7 @@ def _show(url: str, name: str, output: Output) -> None:
         raise CommandError(
             f"{name} lacks {counted(len(files), 'large file')}: {UPLOAD_ADVICE}\n"
             f"to see their paths, run in a clone: git lfs ls-files --all --long\n"
-            f"if they are lost for good: gitquorum lfs missing {repository_name(name)} --accept"
+            f"if they are lost for good, its admin can run: gitquorum lfs missing {repository_name(name)} --accept"
         )
 
 

@@ -9,6 +9,7 @@ from node.answers.names import Named, Trashed, TrashPage, TrashSettings
 from node.command.client import get_pages
 from node.command.options import ById, ClientUrl, NodeUrl, Question, RepoName, always_ask
 from node.command.output import CommandError, Exit, Output, table
+from node.command.previews import DryRun, announce, show_dry_run
 from node.command.repo.repositories import clone_url, counted, pages_of_owner, path_of, present_name, repository_name
 from node.command.writes import settled, show_notes, write
 from node.common.text.printable import printable
@@ -18,6 +19,11 @@ LIST_COMMAND = "gitquorum repo trash"
 PAGE, SHOWN_MAX = 1000, 10
 WRITE_S = 60.0
 """This timeout is long because a cluster's first rename or similar write also builds the whole repository list."""
+ALSO_DELETED = (
+    "  its releases, commit statuses and locks",
+    "  its settings, grants, tokens, deploy keys, CI jobs and webhooks",
+)
+KINDS_OF_FILES = "including release assets and any files that other repositories keep here through lfs.url"
 
 
 def rename(
@@ -100,10 +106,27 @@ def undelete(
 
 
 def purge(
-    url: NodeUrl, name: RepoName, output: Output, confirm: Annotated[Question, always_ask("erase")], *, by_id: ById = False
+    url: NodeUrl,
+    name: RepoName,
+    output: Output,
+    confirm: Annotated[Question, always_ask("erase")],
+    *,
+    by_id: ById = False,
+    dry_run: DryRun = False,
 ) -> None:
     """Erase a repository in the trash. Asks for confirmation."""
     found = _find(url, name, by_id=by_id)
+    statement = (
+        f"This permanently deletes {found['repo_id']} (--id {found['id']}), with:",
+        "  all refs and commits",
+        f"  all large files, {KINDS_OF_FILES}",
+        *ALSO_DELETED,
+        "If it has a wiki, that is not erased with it.",
+    )
+    if dry_run:
+        show_dry_run(found, statement, output)
+        return
+    announce(statement, output)
     if not confirm(f"Erase {found['repo_id']}, deleted on {_minute(found['deleted_at'])} UTC? This cannot be undone."):
         raise CommandError(f"{name} was not erased")
     answer = write(url, "DELETE", f"{TRASH}/{found['id']}", check_with=LIST_COMMAND, timeout_s=WRITE_S)
@@ -115,9 +138,9 @@ def purge(
 def _find(url: str, name: str, *, by_id: bool) -> Trashed:
     owner, _, short = (key := repository_name(name).key).partition("/")
     owner = "" if by_id else owner  # an ID names the original owner, who may have transferred the repository
-    listed = _trashed(url, owner)  # the owner may have another name by now
+    listed = trashed(url, owner)  # the owner may have another name by now
     found = [each for each in listed if (each["id"] == key if by_id else each["repo_id"].lower().endswith(f"/{short}"))]
-    if not found and not by_id and (renamed := [each for each in _trashed(url) if each["id"] == key]):
+    if not found and not by_id and (renamed := [each for each in trashed(url) if each["id"] == key]):
         raise CommandError(f"{name} was renamed to {renamed[0]['repo_id']} and then deleted: use that name", Exit.NOT_FOUND)
     if not found:
         raise CommandError(
@@ -131,7 +154,7 @@ def _find(url: str, name: str, *, by_id: bool) -> Trashed:
     return found[0]
 
 
-def _trashed(url: str, owner: str = "") -> Iterator[Trashed]:
+def trashed(url: str, owner: str = "") -> Iterator[Trashed]:
     for page, prefix in pages_of_owner(url, TRASH, "the trash cannot be listed", TrashPage, owner):
         yield from (each for each in page.get("repositories", ()) if each["repo_id"].lower().startswith(prefix))
 

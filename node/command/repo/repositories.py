@@ -1,4 +1,4 @@
-"""``gitquorum repo create | fork | list | show | delete``: the REST API from the command line."""
+"""``gitquorum repo create | fork | list | show``: the REST API from the command line."""
 
 import re
 from base64 import urlsafe_b64encode
@@ -11,10 +11,10 @@ import typer
 from rich.console import Group
 
 from node.answers.common import Page
-from node.answers.outcomes import CommittedChange, Created, Deleted
+from node.answers.outcomes import CommittedChange, Created
 from node.answers.repositories import Listed, MissingFilePage, Replicas, Repository, RepositoryPage
 from node.command.client import Body, get
-from node.command.options import ClientUrl, NodeUrl, Question, RepoName, always_ask
+from node.command.options import ClientUrl, NodeUrl, RepoName
 from node.command.output import CommandError, Exit, Output, facts, table
 from node.command.writes import settled, show_notes, write
 from node.protocol.model.names import NameRefused, RepositoryName, check_owner
@@ -52,7 +52,7 @@ def create(
         raise CommandError(f"{name} exists already")
     body = settled(answer, f"{name} was not created", Created)
     show_notes(body, output)
-    output.result(body, f"created {name}: {_where(body)}\nclone it with: git clone {clone_url(client_url or url, name)}")
+    output.result(body, f"created {name}: {stored_on(body)}\nclone it with: git clone {clone_url(client_url or url, name)}")
     return body
 
 
@@ -98,30 +98,6 @@ def fork(
 
 def counted(count: int, one: str, many: str = "") -> str:
     return f"{count:,} {one if count == 1 else many or f'{one}s'}"
-
-
-def delete(
-    url: NodeUrl,
-    name: RepoName,
-    output: Output,
-    confirm: Annotated[Question, always_ask("delete")],
-    *,
-    permanent: Annotated[bool, typer.Option("--permanent", help="Bypass the trash. This cannot be undone.")] = False,
-) -> Deleted:
-    """Delete a repository, into the trash if the cluster has one, where its wiki follows. Asks for confirmation."""
-    repository = repository_name(name)
-    found = get(url, path_of(repository)).require(name, Repository)
-    if (present := found.get("repo_id", name)).lower() != repository.key:
-        raise CommandError(f"{name} was renamed to {present}, and can be deleted only by that name", Exit.NOT_FOUND)
-    if not confirm(f"Delete {name} (version {found.get('version')}) on every node?"):
-        raise CommandError(f"{name} was not deleted")
-    answer = write(url, "DELETE", path_of(repository) + "?permanent=true" * permanent, check_with=f"gitquorum repo show {name}")
-    body = settled(answer, f"{name} was not deleted", Deleted)
-    until = body.get("expires_at")
-    kept = f"\nit is in the trash until {until[:10]}; to undo: gitquorum repo undelete {name}" if until else ""
-    output.result(body, f"deleted {name}: {_where(body)}{kept}")
-    show_notes(body, output)
-    return body
 
 
 def show(url: NodeUrl, name: RepoName, output: Output) -> None:
@@ -238,7 +214,7 @@ def path_of(repository: RepositoryName) -> str:
     return f"/repos/{quote(repository.owner)}/{quote(repository.name)}"
 
 
-def _where(body: CommittedChange) -> str:
+def stored_on(body: CommittedChange) -> str:
     nodes = f" on {', '.join(body['committed_on'])}" if "committed_on" in body else ""
     return f"version {body.get('version')}{nodes} (quorum {body.get('quorum')}), transaction {body.get('transaction_id')}"
 

@@ -1,23 +1,32 @@
 """``gitquorum repo sweep``: starts garbage collection and waits for it. The nodes continue if the command is interrupted."""
 
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from contextlib import suppress
 from typing import Annotated
 
 import typer
 
 from node.answers.outcomes import Marked
+from node.answers.previews import LargeFileSet, SweepPreview
 from node.answers.repositories import SweepState
 from node.command.client import NodeSilent, get, refuse
 from node.command.options import NodeUrl, Question, RepoName, always_ask
 from node.command.output import CommandError, Exit, Output
-from node.command.repo.repositories import path_of, repository_name
+from node.command.previews import DryRun, announce, preview_in, show_dry_run, size_text
+from node.command.repo.repositories import counted, path_of, repository_name
 from node.command.writes import settled, write
 
 POLL_S, POLL_S_MAX = 0.5, 15.0
 """The polling interval grows from the first value to the second, because the node logs every poll."""
 LARGE_BYTES = 20 * 10**6
+PREVIEW_S = 3600.0
+START_S = 600.0
+"""In a repository without packs, the request that starts a sweep also deletes the orphans."""
+SHOWN_MAX = 20
+
+_UNREACHABLE = "of unreachable commits and deleted release assets"
+_ORPHANED = "without a pointer here (orphans), which other repositories may use through lfs.url"
 
 AFTER_NOW = (
     "In a minute, check it: in an empty repository, git fetch URL OLD_COMMIT must fail with 'not our ref'.\n"
@@ -35,32 +44,105 @@ def sweep(
     now: Annotated[
         bool, typer.Option("--now", help="Remove all unreachable objects now, such as a leaked secret. Asks for confirmation.")
     ] = False,
+    delete_orphans: Annotated[
+        bool | None,
+        typer.Option(
+            "--delete-orphans/--keep-orphans",
+            help="Whether to delete the large files to which the repository has no pointer, such as those of a refused push. "
+            "Other repositories may use them through lfs.url. Default: only with --now.",
+        ),
+    ] = None,
+    dry_run: DryRun = False,
     wait_s: Annotated[
         float, typer.Option("--wait", min=0, help="Seconds to wait for completion. It then continues in the background.")
     ] = 3600,
 ) -> None:
-    """Garbage-collect objects that have been unreachable for 14 days. Does not block pushes."""
+    """Delete the objects that have been unreachable for 14 days, with their large files. Does not block pushes."""
     path = f"{path_of(repository_name(name))}/sweep"
-    size = get(url, path).require(f"{name} was not swept", SweepState)["size"]
-    if now and not confirm(f"Remove from {name}, permanently, all objects that are unreachable now?"):
-        raise CommandError(f"{name} was not swept")
+    failed = f"{name} was not swept"
+    before = get(url, path).require(failed, SweepState)
+    is_old_node = "large_files" not in before  # up to 0.6.0, every sweep deletes orphans
+    if is_old_node and delete_orphans is not None:
+        raise CommandError("this node is too old for --delete-orphans and --keep-orphans: upgrade it", Exit.USAGE)
+    orphans = (now or is_old_node) if delete_orphans is None else delete_orphans
+
+    preview = None
+    if dry_run or before.get("large_files"):
+        with output.waiting(f"searching {name} for what the sweep deletes …"):
+            answer = get(url, f"{path}-preview?now={str(now).lower()}", PREVIEW_S)
+        preview = preview_in(answer, failed, SweepPreview, required=dry_run)
+    statement = list(_statement(before, name, preview, now=now, orphans=orphans))
+    if preview and dry_run:
+        show_dry_run({**preview, "delete_orphans": orphans}, statement, output)
+        return
+    announce(statement, output)
+    if (now or delete_orphans) and not confirm(f"Remove all of that from {name}, permanently?"):
+        raise CommandError(failed)
+
+    asked = {"now": now} if delete_orphans is None else {"now": now, "delete_orphans": orphans}
     check_with = f"gitquorum audit --repo {name} as an operator, or just repeat the sweep"
-    marked = settled(write(url, "POST", path, {"now": now}, check_with=check_with), f"{name} was not swept", Marked)
+    marked = settled(write(url, "POST", path, asked, check_with=check_with, timeout_s=START_S), failed, Marked)
+    size = before["size"]
     lately = f"everything that was reachable within sweep_days (since version {marked['keeps_from']})"
     kept = "only what branches and tags reach now" if now else lately
-    slow = f"; nodes pack and check all of its {_size(size)}, which takes minutes" if size >= LARGE_BYTES else ""
+    slow = f"; nodes pack and check all of its {size_text(size)}, which takes minutes" if size >= LARGE_BYTES else ""
+
+    def progress(done_bytes: int) -> None:
+        output.progress(f"{name}: {size_text(done_bytes)} of {size_text(size)} swept")
+
     with output.waiting(f"sweeping {name}; it keeps {kept}{slow} …"):
-        after = _ended(url, path, name, wait_s, lambda done: output.progress(f"{name}: {_size(done)} of {_size(size)} swept"))
+        after = _ended(url, path, name, wait_s, progress)
     result = {**marked, "running": after is None, "size_before": size, "size": after and after["size"]}
     if after is None:
         output.result(result, f"the sweep of {name} is still running")
         if wait_s:
-            raise CommandError(
-                f"the sweep has not finished within {wait_s:g} s; look for 'not swept' in the nodes' logs", Exit.UNKNOWN
-            )
+            advice = "an operator can look for 'not swept' in the nodes' logs"
+            raise CommandError(f"the sweep has not finished within {wait_s:g} s; {advice}", Exit.UNKNOWN)
         return
-    said = f"swept {name}: {_size(size)} before, {_size(after['size'])} now"
-    output.result(result, f"{said}\n{AFTER_NOW}" if now else said)
+    said = f"swept {name}: {size_text(size)} before, {size_text(after['size'])} now"
+    deleted = after.get("large_files_deleted")
+    if deleted:
+        said += f"; deleted {counted(deleted, 'large file')}"
+    output.result({**result, "large_files_deleted": deleted}, f"{said}\n{AFTER_NOW}" if now else said)
+    if preview:
+        _check_deleted(preview, deleted, orphans=orphans)
+
+
+def _statement(state: SweepState, name: str, preview: SweepPreview | None, *, now: bool, orphans: bool) -> Iterator[str]:
+    yield f"This permanently deletes from {name}:"
+    objects = "the Git objects that are unreachable now" if now else "the Git objects that have been unreachable for sweep_days"
+    yield f"  {objects} (about {size_text(preview['objects_size'])})" if preview else f"  {objects}"
+    if preview:
+        yield from _files(preview["large_files"], _UNREACHABLE)
+        if orphans:
+            yield from _files(preview["orphans"], _ORPHANED)
+        if count := preview["orphans"]["count"]:
+            kept = f"It keeps {counted(count, 'large file')} ({size_text(preview['orphans']['size'])}) {_ORPHANED}."
+            yield "To keep the orphans, add --keep-orphans." if orphans else f"{kept} See --delete-orphans."
+    elif state.get("large_files") != 0:
+        yield f"  any large files {_UNREACHABLE}"
+        if orphans:
+            yield f"  any large files {_ORPHANED}"
+    if now:
+        yield "If the cluster has a broker, it also empties the queue gitquorum.inspect."
+
+
+def _files(files: LargeFileSet, which: str) -> Iterator[str]:
+    if files["count"]:
+        yield f"  {counted(files['count'], 'large file')} ({size_text(files['size'])}) {which}:"
+    yield from (f"    {sha256}" for sha256 in files["files"][:SHOWN_MAX])
+    if files["count"] > SHOWN_MAX:
+        yield f"    and {files['count'] - SHOWN_MAX:,} more; see --dry-run --json"
+
+
+def _check_deleted(preview: SweepPreview, deleted: int | None, *, orphans: bool) -> None:
+    """Raises ``CommandError`` unless the sweep is known to have deleted as many large files as the command has announced."""
+    announced = preview["large_files"]["count"]
+    if orphans:
+        announced += preview["orphans"]["count"]
+    if (deleted or 0) < announced:
+        problem = "some of the listed large files may remain, for example because pushes arrived during the sweep"
+        raise CommandError(f"{problem}; to see what is left, repeat the command with --dry-run", Exit.UNKNOWN)
 
 
 def _ended(url: str, path: str, name: str, wait_s: float, progress: Callable[[int], None]) -> SweepState | None:
@@ -76,7 +158,3 @@ def _ended(url: str, path: str, name: str, wait_s: float, progress: Callable[[in
             if not answer.ok and answer.status < 429:
                 raise refuse(answer, name)
     return None
-
-
-def _size(size_bytes: int) -> str:
-    return f"{size_bytes / 1e6:,.1f} MB" if size_bytes >= 10**6 else f"{size_bytes / 1e3:.0f} kB"

@@ -106,7 +106,7 @@ class GarbageCollector:
             register,
             retained,
             register.marked_packs,
-            partial(drop_files, self._storage.journal, self._replacing, register, retained),
+            partial(drop_files, self._storage.journal, self._replacing, register, [retained]),
             "rest" if in_pieces else UNSET,
         )
         took_ms = round((self._env.clock.now() - began_at) * 1000)

@@ -38,7 +38,7 @@ async def oldest_kept(env: Environment, journal: Journal, peers: Peers, register
     low, high = await kept_by_mark(journal, register), register.position.version
     while low < high:
         middle = (low + high + 1) // 2
-        if await stamps.committed_before((await _page(journal, register, middle - 1, 1))[0], since_ms):
+        if await stamps.committed_before((await history_page(journal, register, middle - 1, 1))[0], since_ms):
             low = middle
         else:
             high = middle - 1
@@ -81,7 +81,12 @@ async def kept_by_mark(journal: Journal, register: Register) -> int:
     """Returns the oldest version protected by the latest GC mark, or the repository's creation version if there is no mark."""
     if not register.marked:
         return register.deleted_at_version + 1
-    return (await _page(journal, register, register.marked - 1, 1))[0].change.requests[0].keeps_from
+    return (await mark_of(journal, register)).keeps_from
+
+
+async def mark_of(journal: Journal, register: Register) -> Request:
+    """Returns the request that began the latest garbage collection. There must have been one."""
+    return (await history_page(journal, register, register.marked - 1, 1))[0].change.requests[0]
 
 
 def with_root(request: Request, root: Oid | None, level: int) -> Request:
@@ -106,7 +111,7 @@ async def roots_of(journal: Journal, register: Register, first: int, last: int) 
     at_last: dict[RefName, Oid] = {}
     """The values that refs had at version ``last``. Only refs that have moved since then are included."""
     while first < register.position.version:
-        for entry in await _page(journal, register, first, min(HISTORY_PAGE, register.position.version - first)):
+        for entry in await history_page(journal, register, first, min(HISTORY_PAGE, register.position.version - first)):
             first += 1
             if first <= last:
                 roots.update(filter(None, map(root_of, entry.change.requests)))
@@ -124,7 +129,7 @@ async def roots_of(journal: Journal, register: Register, first: int, last: int) 
     return roots
 
 
-async def _page(journal: Journal, register: Register, since: int, limit: int) -> list[HistoryEntry]:
+async def history_page(journal: Journal, register: Register, since: int, limit: int) -> list[HistoryEntry]:
     """Returns a non-empty page of history. A gap is an error, because the garbage collection would delete a missing change's
     objects."""
     entries = list(await journal.history(register.repository, since, limit))

@@ -1,19 +1,27 @@
-"""Drops large files that are no longer referenced by any LFS pointer, as part of a garbage collection (L5).
+"""Drops large files as part of a garbage collection (L5).
 
-It runs after a quorum has checked the new pack, and before that pack is proposed. So if this node dies, the node that takes
-over redoes both the drop and the garbage collection. The retained objects are those in the new pack and in the packs added
-after the mark.
+A collection drops a file together with its last pointer. An *orphan* is a file to which the repository has no pointer,
+not even in an unreachable commit. Its push may have been refused, but another repository may also keep it here through
+``lfs.url``. A node cannot tell which, so it drops orphans only if the mark records that an admin asked for that. A file
+that outlives its last pointer, because it was too new or could not be dropped, is an orphan from then on.
+
+The drop runs after a quorum has checked the new pack, and before that pack is proposed. So if this node dies, the node
+that takes over still finds the old pointers, and redoes both the drop and the garbage collection. The retained objects
+are those in the new pack and in the packs added after the mark.
 """
 
 import asyncio
+from collections.abc import Sequence
+from dataclasses import replace
 from itertools import islice
 
 import structlog
 
-from node.maintenance.housekeeping.gc_roots import kept_by_mark
+from node.maintenance.housekeeping.gc_roots import HISTORY_PAGE, history_page, mark_of
 from node.maintenance.housekeeping.pack_replacement import NotReplaced, PackReplacement
 from node.ports.journal import Journal
-from node.protocol.model.change import ChangeKind, PackRef
+from node.protocol.model.change import ChangeKind, PackRef, Request
+from node.protocol.model.ids import Digest
 from node.protocol.model.lfs import FILES_PER_REQUEST_MAX, LfsUpdate
 from node.protocol.model.register import Register
 
@@ -21,37 +29,73 @@ PAUSE_S = 2.0
 """The pause between two batches of dropped files. Each batch forces running pushes to be revalidated."""
 TRIES = 20
 """The maximum number of attempts to drop files. An attempt fails if a push arrives between finding and dropping the files."""
+_ORPHANS_PREFIX = "orphans "
+"""Begins the ``Request.key`` of a mark that drops orphans. Clients' keys never contain a space."""
 
 log = structlog.get_logger()
 
 
-async def drop_files(journal: Journal, replacing: PackReplacement, marked: Register, retained: PackRef) -> None:
-    """Drops unreferenced large files, unless they are newer than the oldest retained version. Raises ``NodeError``."""
+async def drop_files(journal: Journal, replacing: PackReplacement, marked: Register, staged: Sequence[PackRef]) -> None:
+    """Drops the large files that the collection does not retain. ``staged`` holds its new pack. Raises ``NodeError``."""
     if not marked.files:
         return
-    register, keeps_from = await replacing.newest_on_disk(marked), await kept_by_mark(journal, marked)
-    unnamed = await asyncio.to_thread(lambda: {name for name, each in marked.files.items() if each.version <= keeps_from})
-    searched, staged, count, tries = set[PackRef](), [retained], 0, 0
+    register = await replacing.newest_on_disk(marked)
+    mark = await mark_of(journal, marked)
+    unnamed = await asyncio.to_thread(old_files, marked, mark.keeps_from)
+    if unnamed and not _drops_orphans(mark):
+        collected = [marked.packs[name].pack for name in marked.marked_packs]
+        unnamed &= await replacing.repacker.pointed_to(marked.name, collected, ())
+    searched = set[PackRef]()
+    count = tries = 0
     while unnamed and register.marked == marked.marked:
-        packs = [each.pack for each in register.packs.values() if each.version > marked.marked and each.pack not in searched]
+        packs = [pack for pack in register.needs(marked.marked).packs if pack not in searched]
         if packs or staged:
             unnamed -= await replacing.repacker.pointed_to(register.name, packs, staged)
-            searched, staged = searched.union(packs), []
-        some, files = list(islice(unnamed, FILES_PER_REQUEST_MAX)), register.files
-        drops = tuple(sorted(name for name in some if name in files and files[name].version <= keeps_from))
+            searched.update(packs)
+            staged = ()
+        some = list(islice(unnamed, FILES_PER_REQUEST_MAX))
+        files = register.files
+        drops = tuple(sorted(name for name in some if name in files and files[name].version <= mark.keeps_from))
         try:
             if drops:
-                await replacing.submit(
-                    ChangeKind.DROP, register, lfs=LfsUpdate(drops=drops, searched=register.position.version)
-                )
+                update = LfsUpdate(drops=drops, searched=register.position.version)
+                await replacing.submit(ChangeKind.DROP, register, lfs=update)
         except NotReplaced as error:
-            if (tries := tries + 1) == TRIES:
+            tries += 1
+            if tries == TRIES:
                 log.warning("large files not dropped", repository=register.repository, reason=str(error))
                 break
         else:
-            count, tries = count + len(drops), 0
+            count += len(drops)
+            tries = 0
             unnamed.difference_update(some)
-            await asyncio.sleep(PAUSE_S if unnamed else 0)
+            await asyncio.sleep(PAUSE_S if unnamed and register.packs else 0)
         register = await replacing.newest_on_disk(register)
     if count:
         log.info("large files dropped", repository=register.repository, count=count)
+
+
+def old_files(register: Register, keeps_from: int) -> set[Digest]:
+    """Returns the files that are old enough to be dropped. The push of a newer file may still arrive."""
+    return {name for name, each in register.files.items() if each.version <= keeps_from}
+
+
+def dropping_orphans(mark: Request) -> Request:
+    """Records an admin's request to drop orphans in the idempotency key, which a mark otherwise lacks. This needs no cluster
+    level: releases up to 0.6.0 ignore the key, and always drop orphans."""
+    return replace(mark, key=_ORPHANS_PREFIX + mark.txn)
+
+
+def _drops_orphans(mark: Request) -> bool:
+    return mark.key == _ORPHANS_PREFIX + mark.txn
+
+
+async def count_dropped(journal: Journal, register: Register) -> int:
+    """Returns how many files were dropped since the latest mark. Raises ``StorageError`` if that history is missing."""
+    count = 0
+    version = register.marked
+    while version < register.dropped:
+        for entry in await history_page(journal, register, version, min(HISTORY_PAGE, register.dropped - version)):
+            count += sum(len(request.lfs.drops) for request in entry.change.requests if request.lfs)
+            version += 1
+    return count

@@ -12,6 +12,7 @@ from node.common.batcher import Batcher
 from node.common.concurrency_limiter import ConcurrencyLimiter
 from node.maintenance.housekeeping.garbage_collection import obstacle_to_collection
 from node.maintenance.housekeeping.gc_roots import oldest_kept, with_root
+from node.maintenance.housekeeping.lfs_gc import dropping_orphans
 from node.maintenance.repair.read_repair import ReadRepair
 from node.peers.majority import VotersChanged
 from node.ports.errors import (
@@ -130,9 +131,10 @@ class Writes:
             WriteRequest(ChangeKind.UPDATE, name, request, admit, atomic=True, after=seen.deleted_at_version)
         )
 
-    async def mark(self, name: RepositoryName, *, by: Credential, now: bool) -> Outcome:
+    async def mark(self, name: RepositoryName, *, by: Credential, now: bool, orphans: bool = False) -> Outcome:
         """Submits the marker change that starts garbage collection on the nodes (K3). If ``now`` is true, the collection keeps
-        only the objects that are reachable from the current refs. May raise ``ReadRefused``."""
+        only the objects that are reachable from the current refs. With ``orphans``, it also drops the large files that have no
+        pointer (L5). May raise ``ReadRefused``."""
         admit = partial(self._access.require, by, Right.ADMIN, name.key)
         actor = (await admit()).name
         register = await self._reads.read(name, Consistency.LINEARIZABLE)
@@ -149,6 +151,8 @@ class Writes:
                 await self._cluster.peers.transport.renew_copies(empty=True)
             at_ms = self._env.clock.wall_ms()
             request = Request(txn, actor, self._env.config.me, at_ms, marked=register.marked, keeps_from=keeps_from)
+            if orphans:
+                request = dropping_orphans(request)
             return await self.submit(WriteRequest(ChangeKind.MARK, name, request, admit, after=register.deleted_at_version))
         except (Busy, AccessRefused):
             raise

@@ -15,7 +15,7 @@ from node.command.backup.verify import verify
 from node.command.client import get
 from node.command.output import CommandError
 from node.command.remote import login, store
-from node.command.repo import names
+from node.command.repo import deletion, names
 from node.command.repo import repositories as repos
 from node.command.repo.importing import ref_batches
 from node.command.repo.importing.importing import import_
@@ -90,7 +90,7 @@ def test_fork_rename_and_delete_are_atomic_even_if_interrupted(node):
         names.rename(node.url, f"forks/r{step}", f"forks/new{step}", Recorder(), keep_access=False)
 
     def delete(step):
-        repos.delete(node.url, f"forks/new{step}", Recorder(), lambda _: True)
+        deletion.delete(node.url, f"forks/new{step}", Recorder(), lambda _: True)
 
     for command, done in ((fork, "exists already"), (rename, None), (delete, "not exist")):
         for step in killed_at_each_step(command):

@@ -10,7 +10,7 @@ from unittest.mock import Mock
 import pytest
 
 from node.access.rules import Credential
-from node.maintenance.housekeeping import pack_scheduler
+from node.maintenance.housekeeping import lfs_gc, pack_scheduler
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.model.ids import ZERO_OID, NodeId
 from node.protocol.model.lfs import file_named_by
@@ -38,8 +38,8 @@ async def push(cluster: InProcessCluster, node: NodeId, ref: str, things: list[T
     return await push_to(cluster[node].service, NAME, [command], pack_of(*things), options=options)
 
 
-async def swept(cluster: InProcessCluster, *, now: bool = True) -> None:
-    await cluster[A].service.writes.mark(NAME, by=Credential(), now=now)
+async def swept(cluster: InProcessCluster, *, now: bool = True, orphans: bool = True) -> None:
+    await cluster[A].service.writes.mark(NAME, by=Credential(), now=now, orphans=orphans)
     replica = await cluster[A].replica()
     await until(lambda: not replica.register.marked_packs, every_s=0.02)
 
@@ -99,6 +99,20 @@ async def test_a_sweep_drops_only_old_unreferenced_files(tmp_path: Path) -> None
         assert list((await cluster.read(B)).files) == [file_of(b"logo").sha256]
         await until(lambda: len(list(tmp_path.glob("*/.lfs/??/*"))) == 3, every_s=0.05)
         assert "was not uploaded" in (await push(cluster, B, MAIN, pointing(b"secret"))).rejections[0][1]
+
+
+async def test_a_file_that_outlives_its_pointer_is_dropped_only_as_an_orphan(tmp_path, monkeypatch):
+    async with one_repository(disks=tmp_path) as cluster:
+        await upload(cluster, A, b"draft")
+        await push(cluster, A, MAIN, pointing(b"draft"))
+        await push(cluster, A, MAIN, pointing(b""))
+        with monkeypatch.context() as patch:
+            patch.setattr(lfs_gc, "old_files", lambda *_: set())  # the file is too new for the first collection
+            await swept(cluster, orphans=False)
+        await swept(cluster, orphans=False)
+        assert await download(cluster, B, b"draft") == b"draft"
+        await swept(cluster)
+        assert not (await cluster.read(B)).files
 
 
 @pytest.mark.timeout(420 + STEPS)

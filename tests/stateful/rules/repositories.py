@@ -31,6 +31,7 @@ def fork(s):
     s.must("POST", "/repos", {"repo_id": name, "from": parent})
     copy = Repository(number := next(s.numbers), {number}, original.head, dict(original.refs), parent=original.number)
     copy.allowed_bytes = original.allowed_bytes  # it shares the parent's packs
+    copy.orphans = set(original.orphans)
     _add(s, name, copy)
 
 

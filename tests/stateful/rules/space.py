@@ -47,6 +47,7 @@ def collect_garbage(s, now=None):
     s.counts[FREED] += _used_bytes(s, name) < before
     if now:
         repository.unreferenced.clear()
+        repository.orphans.clear()
         repository.allowed_bytes = 0
         repository.allow(content_bytes(repository), requests=2)
     elif recent := [commit for commit, at in repository.unreferenced.items() if time.time() - at < SWEEP_S]:
@@ -56,6 +57,7 @@ def collect_garbage(s, now=None):
 def content_bytes(repository):
     size_bytes = sum(len(commit.content) + refs.COMMIT_BYTES for commit in repository.commits)
     size_bytes += sum(each.size_bytes for each in repository.statuses.values())
+    size_bytes += sum(map(len, repository.orphans))
     for release in repository.releases.values():
         size_bytes += len(release.fields["body"]) + releases.OVERHEAD_BYTES
         size_bytes += sum(len(name) + len(content) + releases.OVERHEAD_BYTES for name, (_, content) in release.assets.items())

@@ -46,6 +46,7 @@ from node.service.read.inspector import ReplicaView
 from node.service.read.reads import Consistency
 from node.service.repositories.fork import Forked
 from node.service.repositories.owner_renames import RenameProgress
+from node.service.repositories.sweeps import Garbage
 from node.service.write.quotas import QuotaUsage
 from tests.support.fakes.hooks import FakeHooks
 from tests.support.values.access import FakeAccess
@@ -175,7 +176,7 @@ class FakeService:
     status = reads = directory = inspector = writes = pushes = outcomes = property(lambda self: self)
     names = forks = edits = access_log = repeats = status
 
-    last_uses = status
+    last_uses = sweeps = status
     owners = FakeOwners()
     departures = FakeDepartures()
 
@@ -268,7 +269,16 @@ class FakeService:
             return self._outcome(OutcomeKind.REJECTED, f"{head} is not a branch here: push it first")
         return self._write(register, ChangeKind.UPDATE, actor="anonymous", head=head, key=None)
 
-    async def mark(self, name: RepositoryName, *, by: Credential, now: bool) -> Outcome:
+    def obstacle(self, register):
+        return ""
+
+    async def garbage(self, register, *, now):
+        return Garbage(register.position.version, 0, [], [])
+
+    async def dropped_count(self, register):
+        return 0
+
+    async def start(self, name: RepositoryName, *, by: Credential, now: bool, orphans: bool) -> Outcome:
         register = await self.read(name, Consistency.LINEARIZABLE)
         keeps_from = register.position.version if now else register.deleted_at_version + 1
         return self._write(register, ChangeKind.MARK, actor="anonymous", head=None, key=None, keeps_from=keeps_from)

@@ -106,6 +106,8 @@ TABLE = {
     ("GET", "/repos/{owner}/{repo}/protection"): ADMINS,
     ("GET", "/repos/{owner}/{repo}/sweep"): READERS,
     ("POST", "/repos/{owner}/{repo}/sweep"): ADMINS,
+    ("GET", "/repos/{owner}/{repo}/sweep-preview"): ADMINS,
+    ("GET", "/repos/{owner}/{repo}/deletion-preview"): ADMINS,
     ("PATCH", "/repos/{owner}/{repo}"): ADMINS,
     ("DELETE", "/repos/{owner}/{repo}"): ADMINS,
     ("POST", "/repos/{owner}/{repo}/rename"): ADMINS,

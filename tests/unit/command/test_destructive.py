@@ -39,9 +39,15 @@ def test_deleting_a_cluster_lists_what_will_be_lost(home, monkeypatch, capsys, c
     if answer is not None:
         type_on_terminal(monkeypatch, answer)
     assert main(f"{command} {flag}".split()) == (Exit.OK if deleted else Exit.FAILED)
-    assert ("1 repository (ada/web)" in capsys.readouterr().err) == bool(answer)
+    assert "1 repository (ada/web)" in capsys.readouterr().err
     assert (home.folder / "node-1/data/ada/web.git").exists() != deleted
     assert (home.folder / "node-fetch").exists()
+
+
+def test_a_dry_run_of_a_purge_deletes_nothing(home, capsys):
+    assert main(["down", "--purge", "--dry-run", "--yes"]) == Exit.OK
+    assert "1 repository (ada/web)" in capsys.readouterr().out
+    assert (home.folder / "node-1/data/ada/web.git").exists()
 
 
 @pytest.mark.parametrize("in_script", [False, True])

@@ -11,6 +11,7 @@ from node.command import client, writes
 from node.command.cluster import transactions
 from node.command.local.sockets import free_ports
 from node.command.output import Exit
+from node.command.repo import deletion
 from node.command.repo import repositories as repos
 from tests.support.exits import refused
 from tests.support.fakes.canned_server import Server, answering
@@ -80,6 +81,7 @@ def test_a_bad_name_is_refused_before_any_request(server: Server, name: str) -> 
 
 
 def test_delete_prompts_first_and_declining_changes_nothing(server: Server) -> None:
+    server.answer("GET /repos/alice/project/deletion-preview", 404, {})
     server.answer("GET /repos/alice/project", 200, {"version": 7})
     questions: list[str] = []
 
@@ -88,16 +90,24 @@ def test_delete_prompts_first_and_declining_changes_nothing(server: Server) -> N
         return False
 
     with refused(Exit.FAILED, "was not deleted"):
-        repos.delete(server.url, "alice/project", Recorder(), no)
+        deletion.delete(server.url, "alice/project", Recorder(), no)
     (question,) = questions
     assert "alice/project (version 7)" in question
-    assert [method for method, *_ in server.asked] == ["GET"]
+    assert {method for method, *_ in server.asked} == {"GET"}
+
+
+def test_a_dry_run_deletes_nothing_on_a_node_without_previews(server):
+    server.answer("GET /repos/alice/project", 200, {"version": 7})
+    server.answer("GET /repos/alice/project/deletion-preview", 404, {})
+    with refused(Exit.USAGE, "too old"):
+        deletion.delete(server.url, "alice/project", Recorder(), lambda _: True, dry_run=True)
 
 
 def test_delete_proceeds_after_confirmation(server: Server) -> None:
+    server.answer("GET /repos/alice/project/deletion-preview", 404, {})
     server.answer("GET /repos/alice/project", 200, {"version": 7})
     server.answer("DELETE /repos/alice/project", 200, {"deleted": True, **COMMITTED})
-    assert repos.delete(server.url, "alice/project", Recorder(as_json=True), lambda _: True)["deleted"]
+    assert deletion.delete(server.url, "alice/project", Recorder(as_json=True), lambda _: True)["deleted"]
 
 
 def test_a_missing_repository_is_reported_as_not_found(server: Server) -> None:

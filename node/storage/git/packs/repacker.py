@@ -18,7 +18,7 @@ from typing import TypeVar
 
 from node.ports.errors import PackRefused
 from node.ports.object_checker import INDEX_OVER_PACKS, PART_INDEX
-from node.ports.packing import NextPiece
+from node.ports.packing import NextPiece, Reach
 from node.protocol.model.change import PackRef
 from node.protocol.model.ids import Digest, Oid
 from node.protocol.model.object_format import ObjectFormat
@@ -138,6 +138,18 @@ class DiskRepacker:
             return int(scratch.git(["rev-list", "--objects", "--disk-usage", "--stdin"], roots))
 
         return await self._in_turn(ObjectFormat.of(next(iter(roots))), measure) if roots else 0
+
+    async def reach(self, name: str, packs: Sequence[PackRef], roots: Collection[Oid]) -> Reach:
+        def walk(scratch: ScratchRepository) -> Reach:
+            for pack in packs:
+                scratch.add_pack(Path(pack_base(self._repositories.locations.need(name), pack)))
+            found = pointers.in_scratch_packs(scratch)
+            size_bytes = int(scratch.git(["rev-list", "--objects", "--disk-usage", "--stdin"], roots))
+            return Reach(size_bytes, pointers.reachable(scratch, found, roots), set(found.values()))
+
+        if not packs:
+            return Reach()
+        return await in_scratch(self._git, self._quarantine, packs[0].object_format, REPORT_NICE, walk)
 
     async def in_bitmap(self, name: str) -> AbstractSet[str]:
         def named() -> set[str]:

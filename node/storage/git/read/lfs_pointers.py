@@ -1,6 +1,6 @@
 """Finds the pointers to large files in packs (L4, L5). Blocking."""
 
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator, Mapping
 from typing import IO
 
 from node.ports.errors import PackRefused
@@ -33,6 +33,16 @@ def in_scratch_packs(scratch: ScratchRepository) -> dict[Oid, Digest]:
         output = scratch.output(["cat-file", "--buffer", "--batch=%(objectsize)"], oids)
         found |= {oid: file for oid, blob in zip(oids, _contents(output), strict=True) if (file := file_named_by(blob))}
     return found
+
+
+def reachable(scratch: ScratchRepository, pointers: Mapping[Oid, Digest], roots: Collection[Oid]) -> set[Digest]:
+    """Returns the files of those ``pointers`` that are reachable from ``roots``."""
+
+    def select(listing: IO[bytes]) -> set[Digest]:
+        oids = (Oid(line.decode().strip()) for line in listing)
+        return {pointers[oid] for oid in oids if oid in pointers}
+
+    return scratch.read(["rev-list", "--objects", "--no-object-names", "--stdin"], select, roots) if pointers else set()
 
 
 def _small_blobs(listing: IO[bytes]) -> list[Oid]:

@@ -75,6 +75,8 @@ def test_the_openapi_document_lists_exactly_the_public_paths() -> None:
         ("GET", f"{one}/voters"),
         ("GET", f"{one}/sweep"),
         ("POST", f"{one}/sweep"),
+        ("GET", f"{one}/sweep-preview"),
+        ("GET", f"{one}/deletion-preview"),
         ("GET", f"{one}/history"),
         ("GET", f"{one}/reflog"),
         ("POST", f"{one}/restore-ref"),

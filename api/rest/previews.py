@@ -1,0 +1,92 @@
+"""Shows a repository's admins what a sweep or a deletion would remove. Nothing is written."""
+
+import asyncio
+from collections.abc import Sequence
+from typing import Annotated, Literal
+
+from fastapi import Query, Request, Response
+
+from api.problems import problem
+from api.rest.answers import TaggedRoute, answer
+from api.rest.openapi import FRESHNESS_PROBLEMS, documented
+from api.rest.parameters import Name
+from api.rest.repositories import Permanent
+from api.rest.router import RestRouter
+from node.access.records import SYSTEM
+from node.answers.previews import FILES_LISTED_MAX, DeletionPreview, LargeFileSet, SweepPreview
+from node.catalog import wiki_edits
+from node.config import Config
+from node.facade import Service
+from node.protocol.features import Feature
+from node.protocol.model.lfs import LargeFile
+from node.protocol.model.register import Register
+from node.service.read.reads import Consistency
+
+Now = Annotated[Literal["true", "false"], Query(description="Keep only what refs reach now.")]
+
+
+class PreviewRoutes:
+    def __init__(self, service: Service, config: Config) -> None:
+        self._service = service
+        self._config = config
+        self.router = RestRouter(tags=["repositories"], route_class=TaggedRoute)
+        one = "/repos/{owner}/{repo}"
+        problems = ("bad-name", "repository-absent", *FRESHNESS_PROBLEMS)
+        sweep = documented({200: SweepPreview}, problems)
+        deletion = documented({200: DeletionPreview}, problems)
+        self.router.add("GET", f"{one}/sweep-preview", self.sweep, "previewSweep", sweep, query=["now"])
+        self.router.add("GET", f"{one}/deletion-preview", self.deletion, "previewDeletion", deletion, query=["permanent"])
+
+    async def sweep(self, name: Name, now: Now = "false") -> Response:
+        """Show what a sweep would delete. The node walks the whole history, which takes long in a large repository."""
+        register = await self._service.reads.read(name, Consistency.LINEARIZABLE)
+        if obstacle := self._service.sweeps.obstacle(register):
+            raise problem("invalid-request", f"{name} cannot be swept: {obstacle}.")
+        garbage = await self._service.sweeps.garbage(register, now=now == "true")
+        shown = SweepPreview(
+            repo_id=self._service.access.state.lists.shown(register),
+            keeps_from=garbage.keeps_from,
+            objects_size=garbage.object_bytes,
+            large_files=_file_set(garbage.files),
+            orphans=_file_set(garbage.orphans),
+        )
+        return answer(shown)
+
+    async def deletion(self, request: Request, name: Name, permanent: Permanent = "false") -> Response:
+        """Show whether deleting the repository would use the trash, and what would happen to its wiki."""
+        register = await self._service.reads.read(name, Consistency.LINEARIZABLE)
+        if not await self._service.access.try_refresh():
+            raise problem("read-unavailable", "This node cannot confirm the settings of the trash.")
+        access = self._service.access.state
+        repo_id = access.lists.shown(register)
+        days = 0 if permanent == "true" or name.owner_id == SYSTEM else self._trash_days()
+        wiki = wiki_edits.wiki_of(access, repo_id)
+        shown = DeletionPreview(
+            repo_id=repo_id,
+            trash_days=days,
+            branches=await asyncio.to_thread(_count, register, "refs/heads/"),
+            tags=await asyncio.to_thread(_count, register, "refs/tags/"),
+            wiki=wiki or "",
+            deletes_wiki=bool(days and wiki and wiki_edits.is_admin(access, request.state.who, wiki)),
+        )
+        return answer(shown)
+
+    def _trash_days(self) -> int:
+        """The setting counts until the list of repositories exists. A deletion creates that list if the level allows it."""
+        lists = self._service.access.state.lists
+        if lists.enabled:
+            return lists.trash_days
+        level = self._service.status.state().levels.active
+        return self._config.trash_days if Feature.REPOSITORY_LIST.allowed_at(level) else 0
+
+
+def _file_set(files: Sequence[LargeFile]) -> LargeFileSet:
+    return LargeFileSet(
+        count=len(files),
+        size=sum(file.size_bytes for file in files),
+        files=[file.sha256 for file in files[:FILES_LISTED_MAX]],
+    )
+
+
+def _count(register: Register, prefix: str) -> int:
+    return sum(ref.startswith(prefix) for ref in register.refs)

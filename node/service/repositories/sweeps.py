@@ -1,0 +1,111 @@
+"""The garbage collections that admins ask for: what one would delete, how it starts, and what it has deleted."""
+
+import asyncio
+from collections.abc import Collection
+from dataclasses import dataclass
+
+from node.access.rules import Credential
+from node.common.concurrency_limiter import ConcurrencyLimiter
+from node.maintenance.housekeeping.garbage_collection import obstacle_to_collection
+from node.maintenance.housekeeping.gc_roots import oldest_kept, roots_of
+from node.maintenance.housekeeping.lfs_gc import count_dropped, drop_files, old_files
+from node.maintenance.housekeeping.pack_replacement import PackReplacement
+from node.peers.peers import Peers
+from node.ports.errors import NodeError, ReadUnavailable
+from node.ports.packing import Reach
+from node.protocol.consensus.outcome import Outcome, OutcomeKind
+from node.protocol.model.ids import Digest
+from node.protocol.model.lfs import LargeFile
+from node.protocol.model.names import RepositoryName
+from node.protocol.model.register import Register
+from node.replica.parts import Environment, Storage
+from node.service.read.contents import RepositoryContents
+from node.service.read.reads import Consistency, Reads
+from node.service.write.writes import Writes
+
+PACK_HEADER_BYTES = 12
+
+
+@dataclass(frozen=True, slots=True)
+class Garbage:
+    """What a garbage collection would find if it began now."""
+
+    keeps_from: int
+    object_bytes: int
+    files: list[LargeFile]
+    """The large files whose last pointer it would remove."""
+    orphans: list[LargeFile]
+
+
+class Sweeps:
+    """Serves ``repo sweep`` on a voter."""
+
+    def __init__(
+        self,
+        env: Environment,
+        storage: Storage,
+        peers: Peers,
+        reads: Reads,
+        writes: Writes,
+        contents: RepositoryContents,
+        replacing: PackReplacement,
+    ) -> None:
+        self._env = env
+        self._storage = storage
+        self._peers = peers
+        self._reads = reads
+        self._writes = writes
+        self._contents = contents
+        self._replacing = replacing
+        self._previews = ConcurrencyLimiter("sweep previews", at_once=2, at_once_each=1, waiting=16, wait_s=20)
+
+    async def start(self, name: RepositoryName, *, by: Credential, now: bool, orphans: bool) -> Outcome:
+        """Marks the repository. If it has no packs, no collection follows, so its orphans are dropped here."""
+        outcome = await self._writes.mark(name, by=by, now=now, orphans=orphans)
+        if outcome.kind is not OutcomeKind.COMMITTED or not orphans:
+            return outcome
+        try:
+            register = await self._reads.read(name, Consistency.LINEARIZABLE)
+            if register.marked and not register.marked_packs:
+                await drop_files(self._storage.journal, self._replacing, register, ())
+        except NodeError as error:
+            raise ReadUnavailable(f"the sweep has begun, but may not finish ({error}); repeat it") from error
+        return outcome
+
+    def obstacle(self, register: Register) -> str:
+        return obstacle_to_collection(self._env.config, self._storage.store, register)
+
+    async def garbage(self, register: Register, *, now: bool) -> Garbage:
+        """Walks the repository's history. The caller checks rights. Raises ``Busy`` and ``ReadRefused``."""
+        journal = self._storage.journal
+        version = register.position.version
+        async with self._previews.turn(register.repository):
+            await self._contents.folder(register)
+            try:
+                keeps_from = version if now else await oldest_kept(self._env, journal, self._peers, register)
+                roots = await roots_of(journal, register, keeps_from, version)
+                reach = await self._replacing.repacker.reach(register.name, register.needs(0).packs, roots)
+            except NodeError as error:
+                raise ReadUnavailable(f"this node cannot search the repository: {error}") from error
+            return await asyncio.to_thread(_garbage, register, keeps_from, reach)
+
+    async def dropped_count(self, register: Register) -> int | None:
+        """Returns how many large files the latest collection has dropped, or ``None`` if this node lacks that history."""
+        try:
+            return await count_dropped(self._storage.journal, register)
+        except NodeError:
+            return None
+
+
+def _garbage(register: Register, keeps_from: int, reach: Reach) -> Garbage:
+    def listed(names: Collection[Digest]) -> list[LargeFile]:
+        return [register.files[name].file for name in sorted(names)]
+
+    unreached = old_files(register, keeps_from) - reach.reached_files
+    framing_bytes = len(register.packs) * (PACK_HEADER_BYTES + register.object_format.oid_bytes)
+    return Garbage(
+        keeps_from=keeps_from,
+        object_bytes=register.pack_bytes - framing_bytes - reach.size_bytes,
+        files=listed(unreached & reach.named_files),
+        orphans=listed(unreached - reach.named_files),
+    )

@@ -1,0 +1,33 @@
+"""The bug fixes that ``--without`` can remove: those of stored data, and those in ``rights/fixes.py``."""
+
+from node.maintenance.housekeeping import lfs_gc
+from node.service.repositories import sweeps
+from tests.simulation.planted.planting import Mutation, replaced, rewritten
+from tests.stateful.rights import fixes as of_rights
+
+
+def _fix(name, rule, removes, *patches):
+    return Mutation(name, "L5", removes, patches, scenario=rule)
+
+
+_FIXES = (
+    _fix(
+        "orphans-kept",
+        "collect_automatically",
+        "An automatic collection keeps the large files that have no pointer.",
+        replaced(lfs_gc, "_drops_orphans", lambda mark: True),
+    ),
+    _fix(
+        "orphans-without-packs",
+        "sweep_without_commits",
+        "A sweep deletes the orphans of a repository that has no packs.",
+        rewritten(sweeps.Sweeps, "start", ("if register.marked and", "if False and")),
+    ),
+    _fix(
+        "orphans-announced",
+        "sweep_as_previewed",
+        "A sweep lists the orphans that it deletes.",
+        rewritten(sweeps, "_garbage", ("listed(unreached - reach.named_files)", "[]")),
+    ),
+)
+FIXES = {fix.name: fix for fix in _FIXES} | of_rights.FIXES
