@@ -17,7 +17,7 @@ from starlette.types import Scope
 from api.outpost_routing import has_outpost_route, nearest
 from api.problems import Problem, problem
 from api.rate_limiter import RateLimiter
-from api.request_log import TOKEN_HEADERS, client_address, log_entry_of
+from api.request_log import TOKEN_HEADERS, ReadKind, client_address, log_entry_of
 from node.access import rules
 from node.access.rules import ANONYMOUS, CLUSTER, SELF, Credential, Decision, Right, Ruling, Target, Who, right_of
 from node.common.text.hosts import network_of
@@ -154,6 +154,8 @@ ON_VOTERS = frozenset({f"{_ONE}/replicas", f"{_ONE}/sweep", f"{_ONE}/sweep-previ
 PROBES = frozenset({"/livez", "/readyz", "/health", "/whoami"})
 """Routes that are not tied to a repository and are requested very often, for example by every CLI command."""
 
+LOGGED_PATH_LENGTH_MAX = 1000
+
 log = structlog.get_logger(__name__)
 
 
@@ -236,19 +238,35 @@ async def admitted(
     return who
 
 
-def note(access: Access, who: Who, what: str, repository: str, scope: Scope, *, reads: bool) -> None:
-    """Logs operator requests and reads of non-public repositories. Repository history does not record these accesses."""
+def note(
+    access: Access, who: Who, what: str, repository: str, scope: Scope, *, reads: bool, kind: ReadKind | None = None
+) -> None:
+    """Logs operator requests and reads of non-public repositories. Repository history does not record these accesses.
+
+    A read of ``unknown`` kind is logged by ``RequestLogEntry.classify``, at the latest when the request ends.
+    """
     if access.open:
         return
-    if who.holder == CLUSTER or (reads and repository and not access.state.repository(repository).public):
-        log.info(
-            "access",
-            account=who.name,
-            what=what,
-            repository=repository,
-            address=client_address(scope),
-            request_id=log_entry_of(scope).request_id,
-        )
+    reads_repository = reads and bool(repository)
+    is_private = reads_repository and not access.state.repository(repository).public
+    if who.holder != CLUSTER and not is_private:
+        return
+    log_entry = log_entry_of(scope)
+    fields: dict[str, object] = {
+        "account": who.name,
+        "what": what,
+        "repository": repository,
+        "address": client_address(scope),
+        "request_id": log_entry.request_id,
+    }
+    if reads_repository:
+        if kind:
+            fields["kind"] = kind
+        if "path" in scope:
+            fields["path"] = scope["path"][:LOGGED_PATH_LENGTH_MAX]
+        log_entry.access = fields
+    if fields.get("kind") != "unknown":
+        log.info("access", **fields)
 
 
 async def visitor(access: Access, credential: Credential) -> Who:

@@ -7,7 +7,7 @@ may fail after a 200. So the code that writes such a response records the real r
 import re
 from collections import Counter, defaultdict
 from collections.abc import Callable
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from time import monotonic
 from typing import Literal
 
@@ -21,6 +21,9 @@ from node.common.logs import Throttle
 RequestResult = Literal["ok", "refused", "failed", "unknown", "left"]
 """``refused`` is a client error, and ``failed`` a server error. ``left`` means the client disconnected or read too slowly."""
 
+ReadKind = Literal["refs", "negotiation", "clone", "fetch", "bundle", "archive", "unknown"]
+"""What a git client asked for. It is ``unknown`` until the body of the request has been parsed."""
+
 SLOW_S = 5.0
 """A warning is logged if a response takes longer than this to start."""
 
@@ -33,6 +36,7 @@ TOKEN_HEADERS = ("private-token", "job-token", "deploy-token")
 
 _CREDENTIALS = frozenset(name.encode() for name in ("authorization", *TOKEN_HEADERS))
 _ABOUT = ("reason", "account", "repository", "transaction", "request_id", "alias")
+_WITHOUT_CONTENT = ("refs", "negotiation", "unknown")
 _TRANSACTION = re.compile(r"/transactions/([^/?]+)")
 
 log = structlog.get_logger(__name__)
@@ -57,6 +61,16 @@ class RequestLogEntry:
     """Whether a form of the web UI had a wrong credential. Everywhere else, status 401 shows a failed sign-in."""
     alias: str = ""
     """The event name that an earlier release logged for this result (``node.common.log_aliases``)."""
+    access: dict[str, object] = field(default_factory=dict)
+    """The fields of the ``access`` event, if the request is a read that must be logged."""
+    sent_bytes: int = 0
+    """How much of a streamed response has been handed to the connection."""
+
+    def classify(self, kind: ReadKind, **details: object) -> None:
+        """Logs the ``access`` event of a request whose kind was unknown. Call it before any content is sent."""
+        if self.access.get("kind") == "unknown":
+            self.access |= {"kind": kind, **details}
+            log.info("access", **self.access)
 
     def record(self, result: RequestResult, reason: str = "") -> None:
         """Records the result, unless it is already set. So a disconnect after a refusal still counts as a refusal."""
@@ -105,6 +119,7 @@ class RequestLog:
     def end(self, log_entry: RequestLogEntry, scope: Scope) -> None:
         """Counts and logs a request whose response has ended or was abandoned."""
         status, route = log_entry.status, log_entry.route
+        log_entry.classify("unknown")
         if status == 401 and all(name not in _CREDENTIALS for name, _ in scope["headers"]):
             return  # git always tries without credentials first
         if (status == 401 or log_entry.sign_in_failed) and route != "peer":
@@ -112,6 +127,8 @@ class RequestLog:
         result = log_entry.result or (
             "left" if not status else "ok" if status < 400 else "refused" if status < 500 else "failed"
         )
+        if log_entry.access and log_entry.sent_bytes and log_entry.access.get("kind") not in _WITHOUT_CONTENT:
+            log.info("download", **log_entry.access, sent_bytes=log_entry.sent_bytes, told=result)
         seconds = (log_entry.answered_at or monotonic()) - log_entry.began_at
         self.counts[route, result] += 1
         if route in TIMED and log_entry.answered_at:

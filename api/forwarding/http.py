@@ -244,7 +244,7 @@ class _Relay:
             return error
         except VoterLost as lost:
             if not self._pushes:
-                return self._failure(lost)
+                return self._failure(lost, to)
             await self._report_unknown(lost)
         finally:
             await cancel_all([relaying, watching])
@@ -330,11 +330,13 @@ class _Relay:
         self._finished = True
         await self._send({"type": "http.response.body", "body": b"", "more_body": False})
 
-    def _failure(self, lost: VoterLost) -> Problem | None:
+    def _failure(self, lost: VoterLost, to: Elsewhere) -> Problem | None:
         if self._started:  # the server aborts an unfinished response, so the client notices the failure
             self._log_entry.record("failed", str(lost))
             return None
-        if self._scope["method"] in ("GET", "HEAD"):
+        fetches = self._scope["path"].endswith(".git/git-upload-pack")
+        explains = fetches and not to.stand_ins  # with stand-ins, the handler would need the body again
+        if explains or self._scope["method"] in ("GET", "HEAD"):
             return problem("no-answer", f"The node {lost}. Try again.")
         # Do not rerun the handler: after a deletion, it would answer 404.
         raise problem("no-answer", f"The node {lost}. The request may or may not have taken effect.")

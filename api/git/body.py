@@ -85,10 +85,10 @@ class RequestBody:
         if inflate:
             inflate.finish()
 
-    async def read_all(self, bytes_max: int, what: str, share: Share) -> bytes:
+    async def read_all(self, bytes_max: int, what: str, share: Share, advice: str = "") -> bytes:
         """Returns the whole decoded body, and charges its memory to ``share``."""
         body = bytearray()
-        async for piece in self.pieces(bytes_max, what):
+        async for piece in self.pieces(bytes_max, what, advice):
             await share.charge(len(piece))
             body += piece
         share.complete()

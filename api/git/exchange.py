@@ -7,8 +7,7 @@ If a response starts before the request has been read completely, the rest of th
 response ends and the connection closes. Otherwise a client that is still sending would see a reset instead of the response.
 
 An error (``problems.Problem``) can replace a response that has not started. On its first request, stock git prints only
-plain-text errors (``remote: …``), so it gets plain text; all other clients get RFC 9457. For the later requests of a fetch,
-git prints an error only if it is an ``ERR`` packet in a 200 response, so retryable errors are sent in that form.
+plain-text errors (``remote: …``), so it gets plain text; all other clients get RFC 9457. ``refusals.py`` covers later requests.
 """
 
 import asyncio
@@ -19,7 +18,6 @@ from starlette.types import Message, Receive, Scope, Send
 
 from api.freshness import consistency_headers, position_headers
 from api.git.body import RequestBody
-from api.git.pkt import pkt
 from api.problems import CONTENT_TYPE as PROBLEM_JSON
 from api.problems import Problem
 from api.request_log import log_entry_of
@@ -39,8 +37,6 @@ NO_CACHE: tuple[Header, ...] = (
     (b"cache-control", b"no-cache, max-age=0, must-revalidate"),
 )
 """The same headers that git http-backend sends."""
-
-ERR_BYTES_MAX = 1000
 
 LINGER_BYTES_MAX = 1024**2
 LINGER_S = 2.0
@@ -108,6 +104,7 @@ class GitExchange:
 
     async def write(self, data: bytes | Stored) -> None:
         """Sends part of the body, and returns when the connection can accept more."""
+        self.log_entry.sent_bytes += data.size if isinstance(data, Stored) else len(data)
         if isinstance(data, Stored):
             # Use ASGI's zero-copy send extension. The connection itself detects a stalled client.
             file = {"file": data.file, "offset": data.at, "count": data.size}
@@ -141,8 +138,8 @@ class GitExchange:
         """Whether the client reads the refs before each push, and silently sends a POST again if its connection dies."""
         return self.headers.get(b"user-agent", b"").startswith((b"git/", b"JGit/"))
 
-    async def refuse(self, problem: Problem, *, in_band: bytes = b"") -> None:
-        """Sends an error response. ``in_band`` is the content type in which git expects an ``ERR`` packet."""
+    async def refuse(self, problem: Problem, *, in_band: tuple[bytes, bytes] | None = None) -> None:
+        """Sends an error response. ``in_band`` is a content type and a body to send with status 200 instead."""
         kind = problem.kind
         self.log_entry.refuse(problem)
         request_id = self.log_entry.request_id
@@ -151,14 +148,8 @@ class GitExchange:
         if kind.retry_after_s is not None:
             headers.append((b"retry-after", b"%d" % kind.retry_after_s))
         said = printable_lines(problem.detail or kind.advice)
-        if (
-            in_band
-            and self.stock_git
-            and (
-                kind.status == HTTPStatus.SERVICE_UNAVAILABLE or kind.slug in ("malformed-git-request", "repository-incomplete")
-            )
-        ):
-            await self.answer(HTTPStatus.OK, in_band, pkt(b"ERR " + said.encode()[:ERR_BYTES_MAX]), headers)
+        if in_band:
+            await self.answer(HTTPStatus.OK, *in_band, headers)
             return
         if self.stock_git:
             body, content_type = f"{said}\n".encode(), b"text/plain; charset=utf-8"

@@ -15,6 +15,7 @@ from operator import itemgetter
 from typing import TYPE_CHECKING
 
 from api.git.pkt import BadPktLine, Special, framed, packets, pkt
+from api.request_log import ReadKind
 from node.protocol.model.ids import RefName
 from node.protocol.model.object_format import OID_PATTERN, ObjectFormat
 
@@ -79,6 +80,9 @@ class Objects:
     """The exact bytes that must precede any progress message in git's response, or ``None`` if they are unknown."""
     quiet: bool
     """Whether the client has disabled progress messages."""
+    kind: ReadKind
+    limited: bool
+    """Whether the client has set a depth or a filter."""
     object_format: ObjectFormat | None = None
     """The object format that the client expects, or ``None`` for a v0 request."""
 
@@ -119,7 +123,9 @@ def _v0(first: bytes | Special, lines: Iterator[bytes | Special]) -> Objects:
             raise BadPktLine("a v0 fetch must not contain delimiter packets")
         _add(asked, line)
     plain = last == b"done" and words <= {b"want", b"done", b"filter"} and b"side-band-64k" in capabilities
-    return Objects(asked.digest(), pkt(b"NAK\n") if plain else None, b"no-progress" in capabilities)
+    opening = pkt(b"NAK\n") if plain else None
+    kind = _kind(words, complete=b"done" in words)
+    return Objects(asked.digest(), opening, b"no-progress" in capabilities, kind, _is_limited(words))
 
 
 def _v2(first: bytes | Special, lines: Iterator[bytes | Special]) -> BundleUri | LsRefs | Objects:
@@ -152,7 +158,18 @@ def _fetch(arguments: list[bytes]) -> Objects:
         words.add(line.partition(b" ")[0])
     plain = b"want" in words and words <= _PACK_AT_ONCE and (b"done" in words or b"have" not in words)
     opening = b"" if b"sideband-all" in words else pkt(b"packfile\n") if plain else None
-    return Objects(asked.digest(), opening, b"no-progress" in words)
+    return Objects(asked.digest(), opening, b"no-progress" in words, _kind(words, complete=True), _is_limited(words))
+
+
+def _kind(words: set[bytes], *, complete: bool) -> ReadKind:
+    """Classifies a request by the first words of its lines. A shallow v0 clone begins with an incomplete request."""
+    if b"have" in words:
+        return "fetch"
+    return "clone" if complete else "negotiation"
+
+
+def _is_limited(words: set[bytes]) -> bool:
+    return not words.isdisjoint((b"filter", b"deepen", b"deepen-since", b"deepen-not"))
 
 
 def _add(asked: "_Hash", line: bytes | Special) -> None:

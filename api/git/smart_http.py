@@ -22,15 +22,16 @@ from api.git import advertise, bundles, moved, reads
 from api.git.body import ClientGone
 from api.git.budget import Budget
 from api.git.exchange import ClientStalled, GitExchange
-from api.git.fetch_answer import RESULT
 from api.git.pkt import FLUSH_PKT, pkt
 from api.git.problems import FAILURES, git_problem, problem_of
-from api.git.receive_pack import answer_repeat, receive_pack, refuse_oversized
+from api.git.receive_pack import answer_repeat, receive_pack
+from api.git.refusals import refuse
 from api.git.upload_pack import send_pieces, upload_pack
 from api.hosts import check_host
 from api.outpost_routing import nearest
 from api.problems import problem
 from api.rate_limiter import RateLimiter
+from api.request_log import ReadKind
 from api.site import base_url
 from node.access.rules import Credential, Right, Ruling, warning
 from node.config import Config
@@ -71,11 +72,7 @@ class SmartHttp:
                     return
                 if isinstance(error, ReadRefused) and error.position is not None:
                     exchange.position = error.position
-                what, fetching = problem_of(error), scope["path"].endswith(".git/git-upload-pack")
-                if what.kind.slug == "body-too-large" and exchange.stock_git and not fetching:
-                    await refuse_oversized(exchange, what)
-                else:
-                    await exchange.refuse(what, in_band=RESULT if fetching else b"")
+                await refuse(exchange, scope["path"], problem_of(error))
         except ClientStalled as stalled:
             exchange.log_entry.alias = "client gave up on"
             exchange.log_entry.record("left", str(stalled))
@@ -92,7 +89,7 @@ class SmartHttp:
             service = _service(scope["query_string"])
             shows = service != "git-upload-pack" or _protocol_version(exchange) != 2
             allow_stand_in()
-            name, by = await self._admit(exchange, scope, name, service, shows=shows)
+            name, by = await self._admit(exchange, scope, name, service, "refs" if shows else None)
             await self._advertise(exchange, name, service, by)
         elif what in GIT:
             exchange.log_entry.route = "push" if what == "git-receive-pack" else "clone"
@@ -101,7 +98,7 @@ class SmartHttp:
             exchange.may_be_repeat = what == "git-receive-pack"
             allow_stand_in()
             try:
-                name, by = await self._admit(exchange, scope, name, what)
+                name, by = await self._admit(exchange, scope, name, what, "unknown")
             except AccessRefused as refused:
                 if not await self._answer_repeat(exchange, scope, name, refused):
                     raise
@@ -129,7 +126,7 @@ class SmartHttp:
 
     async def _serve_bundle(self, exchange: GitExchange, scope: Scope, name: RepositoryName, tag: str, sha256: str) -> None:
         try:
-            name, _ = await self._admit(exchange, scope, name, "git-upload-pack")
+            name, _ = await self._admit(exchange, scope, name, "git-upload-pack", "bundle")
         except Elsewhere as elsewhere:
             self._require_keeper(elsewhere.repository, tag)
             raise
@@ -142,18 +139,18 @@ class SmartHttp:
             require_node(repository, keeper)
 
     async def _admit(
-        self, exchange: GitExchange, scope: Scope, name: RepositoryName, service: str, *, shows: bool = True
+        self, exchange: GitExchange, scope: Scope, name: RepositoryName, service: str, kind: ReadKind | None
     ) -> tuple[RepositoryName, Credential]:
-        """Authorizes the request, and returns the resolved name and the credential. Raises ``AccessRefused``. Set ``shows`` to
-        log the access if the response reveals refs or objects. The v2 capability advertisement reveals neither."""
+        """Authorizes the request, and returns the resolved name and the credential. Raises ``AccessRefused``. Without a
+        ``kind``, the access is not logged. That suits the v2 capability advertisement, which reveals no refs or objects."""
         access, by = self._service.access, await self._credential(scope)
         name = nearest(access, await access.resolve(name, by), scope)
         who = await admitted(access, by, GIT[service], name, scope, self.rate_limiter)
         exchange.client = client_of(access, who, scope)
         exchange.warning = warning(who, access.now)
         self.rate_limiter.count(exchange.client)
-        if shows:
-            note(access, who, service, name.key, scope, reads=service == "git-upload-pack")
+        if kind:
+            note(access, who, service, name.key, scope, reads=service == "git-upload-pack", kind=kind)
         return name, by
 
     async def _credential(self, scope: Scope) -> Credential:

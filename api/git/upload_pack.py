@@ -26,6 +26,8 @@ from node.service.read.upload_pack import UploadPackRequest
 BundleList = Callable[[Register], Awaitable[bytes]]
 """Builds the response to ``bundle-uri``."""
 
+FETCH_LESS = "fetch fewer refs or files at a time, clone without --filter, or ask an operator to raise fetch_request_bytes_max"
+
 THREAD_ABOVE_BYTES = 256 * 1024
 """A request above this size is parsed in a thread, because parsing 16 MiB of haves takes a quarter of a second."""
 
@@ -41,7 +43,7 @@ async def upload_pack(
 ) -> None:
     """Serves ``POST …/git-upload-pack``. ``read`` reads the repository at the requested consistency."""
     with Share(budget, config.fetch_request_bytes_max) as share:
-        body = await exchange.body.read_all(config.fetch_request_bytes_max, "the fetch request", share)
+        body = await exchange.body.read_all(config.fetch_request_bytes_max, "the fetch request", share, FETCH_LESS)
         answering = answer_fetch(exchange, service, share, version, body, read, bundle_list)
         del body  # drop this reference, so that identical requests can share one copy
         await answering
@@ -58,7 +60,10 @@ async def answer_fetch(
 ) -> None:
     """Answers a fully received request. The caller has already counted the size of ``body`` against ``share``."""
     asked = await parse_request(body, version)
-    if not isinstance(asked, Objects):
+    if isinstance(asked, Objects):
+        exchange.log_entry.classify(asked.kind, limited=asked.limited)
+    else:
+        exchange.log_entry.classify("refs" if isinstance(asked, LsRefs) else "negotiation")
         exchange.log_entry.route = "refs"
     register = await read()
     if isinstance(asked, LsRefs | Objects) and asked.object_format and asked.object_format is not register.object_format:

@@ -16,7 +16,7 @@ from api.git.exchange import ClientStalled, GitExchange
 from api.git.problems import FAILURES, problem_of
 from api.problems import new_request_id
 from api.rate_limiter import RateLimiter
-from api.request_log import RequestLog, RequestLogEntry
+from api.request_log import ReadKind, RequestLog, RequestLogEntry
 from api.ssh.channel import Channel
 from node.access.rules import Credential, Right, warning
 from node.config import Config
@@ -59,7 +59,9 @@ class Call:
         return freshness_of([], [], self.ssh_context.config)
 
     @asynccontextmanager
-    async def request(self, route: str, *, pack: ObjectFormat | None = None, shows: bool = True) -> AsyncIterator[GitExchange]:
+    async def request(
+        self, route: str, *, pack: ObjectFormat | None = None, shows: bool = True, kind: ReadKind = "unknown"
+    ) -> AsyncIterator[GitExchange]:
         """Authorizes and logs one request (S2). Set ``shows`` if the response reveals refs or objects, so that it is audited.
 
         Raises:
@@ -73,7 +75,7 @@ class Call:
             exchange.client, exchange.warning = client_of(access, who, scope), warning(who, access.now)
             ssh_context.rate_limiter.count(exchange.client)
             if shows:
-                note(access, who, f"ssh {self.program}", self.name.key, scope, reads=self.right is not Right.WRITE)
+                note(access, who, f"ssh {self.program}", self.name.key, scope, reads=self.right is not Right.WRITE, kind=kind)
             yield exchange
         except (ClientGone, ClientStalled) as gone:
             log_entry.record("left", str(gone))

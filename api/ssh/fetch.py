@@ -33,7 +33,7 @@ async def fetch_v2(call: Call) -> None:
 async def fetch_v0(call: Call) -> None:
     """Serves a protocol v0 fetch, as used by JGit, libgit2, and git with plink."""
     ssh_context, channel = call.ssh_context, call.channel
-    async with call.request("refs") as exchange:
+    async with call.request("refs", kind="refs") as exchange:
         register = await reads.to_fetch(ssh_context.service, exchange, call.name, call.fresh)
         await channel.write(await advertise.prepared(advertise.upload_pack_v0, register))
     if await channel.more(SILENT_S) and not channel.ends():
