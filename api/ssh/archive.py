@@ -1,6 +1,7 @@
 """Serves ``git archive --remote``. Git accepts only ref names as revisions, and options that read local files are rejected."""
 
 import re
+import zlib
 from collections.abc import AsyncGenerator, Mapping, Sequence
 from contextlib import aclosing
 from http import HTTPStatus
@@ -14,6 +15,7 @@ from api.ssh.call import Call
 from node.ports.errors import FetchFailed
 from node.ports.object_reader import RemoteArchive
 from node.ports.stored import Stored
+from node.protocol.model.ids import RefName
 from node.protocol.model.names import HIDDEN_PREFIX
 from node.protocol.model.register import Register
 from node.service.lfs.archive_formats import Form
@@ -24,6 +26,8 @@ _ARGUMENT = re.compile(rb"argument (?:--(?:format|prefix)(?:=[^\0]*)?|-[0-9vl]|-
 _FORMS: Mapping[bytes, Form] = {b"tar": "tar", b"tgz": "tar.gz", b"tar.gz": "tar.gz", b"zip": "zip"}
 _DATA_BAND = b"\1"
 _DATA_BYTES_MAX = PACKET_BYTES_MAX - 5
+_UNDATED_AT = 315_532_800
+"""The time for a tag of a tree, which has no commit: the start of 1980, the earliest that a zip file can express."""
 
 
 class _Conversion(NamedTuple):
@@ -31,11 +35,14 @@ class _Conversion(NamedTuple):
 
     request: bytes
     form: Form
-    level: int
+    level: int | None
+    revision: str
+    large_files: bool = False
+    modified_at: int | None = None
 
 
 async def archive(call: Call) -> None:
-    async with call.request("clone") as exchange:
+    async with call.request("clone", kind="archive") as exchange:
         with Share(call.ssh_context.budget, SMALL_BYTES) as share:
             request = await call.channel.section(SMALL_BYTES, "the list of arguments", share)
         for line in packets(request):
@@ -47,8 +54,8 @@ async def archive(call: Call) -> None:
         named = (resolve(word.partition(b":")[0].decode(errors="replace"), register.refs) or "" for word in arguments)
         if hidden := next((ref for ref in named if ref.startswith(HIDDEN_PREFIX)), ""):  # git would not hide this ref
             raise BadFetchRequest(f"no such ref: {hidden}")
-        conversion = _conversion(arguments) if service.archives.enabled(register) else None
-        wanted = RemoteArchive(conversion.request if conversion else request, register.position.version)
+        conversion = await _needed_conversion(call, exchange, register, arguments)
+        wanted = RemoteArchive(conversion.request if conversion else request, register)
 
         async def send() -> None:
             async with aclosing(service.contents.export(register, wanted, client=exchange.client)) as pieces:
@@ -63,6 +70,33 @@ async def archive(call: Call) -> None:
         except FetchFailed as broke:
             await call.channel.write([broke.answer])  # pass on git's own error message
             raise
+
+
+async def _needed_conversion(
+    call: Call, exchange: GitExchange, register: Register, arguments: Sequence[bytes]
+) -> _Conversion | None:
+    """Returns ``None`` if git's own answer is sent unchanged."""
+    conversion = _conversion(arguments)
+    if conversion is None:
+        return None
+    large_files = call.ssh_context.service.archives.enabled(register)
+    modified_at = await _tree_time(call, exchange, register, conversion.revision)
+    if not large_files and modified_at is None:
+        return None
+    return conversion._replace(large_files=large_files, modified_at=modified_at)
+
+
+async def _tree_time(call: Call, exchange: GitExchange, register: Register, revision: str) -> int | None:
+    """Chooses the time for a tree, such as ``main:docs``, for which git would use the clock. Returns ``None`` for a commit."""
+    name, has_path, _ = revision.partition(":")
+    ref = resolve(register.head if name in ("HEAD", "@") else name, register.refs)
+    if ref is None:
+        return None
+    oid = register.refs[RefName(ref)].oid
+    committed_at = await call.ssh_context.service.contents.commit_time(register, oid, client=exchange.client)
+    if committed_at is None:
+        return _UNDATED_AT
+    return committed_at if has_path else None
 
 
 def _conversion(arguments: Sequence[bytes]) -> _Conversion | None:
@@ -83,11 +117,12 @@ def _conversion(arguments: Sequence[bytes]) -> _Conversion | None:
     if form not in _FORMS or (form == b"tar" and level is not None):
         return None
     request = b"".join(pkt(b"argument %b\n" % argument) for argument in kept) + FLUSH_PKT
-    return _Conversion(request, _FORMS[form], LEVEL if level is None else level)
+    revision = next((argument for argument in kept if not argument.startswith(b"-")), b"")
+    return _Conversion(request, _FORMS[form], level, revision.decode(errors="replace"))
 
 
 async def _send_filled(call: Call, exchange: GitExchange, register: Register, answer: Reader, conversion: _Conversion) -> None:
-    """Sends git's archive with large files in place of the pointers. git's acknowledgment, progress and errors pass through."""
+    """Sends the rewritten archive. git's acknowledgment, progress and errors pass through."""
 
     async def tar() -> AsyncGenerator[bytes, None]:
         while packet := await _packet(answer):
@@ -100,8 +135,17 @@ async def _send_filled(call: Call, exchange: GitExchange, register: Register, an
                 await _write(exchange, pkt(packet))
         await answer.drain()
 
-    _, form, level = conversion
-    filled = call.ssh_context.service.archives.filled(register, tar(), form, by=call.by, client=exchange.client, level=level)
+    default_level = LEVEL if conversion.large_files else zlib.Z_DEFAULT_COMPRESSION
+    filled = call.ssh_context.service.archives.filled(
+        register,
+        tar(),
+        conversion.form,
+        by=call.by,
+        client=exchange.client,
+        level=default_level if conversion.level is None else conversion.level,
+        large_files=conversion.large_files,
+        modified_at=conversion.modified_at,
+    )
     async with aclosing(filled):
         async for piece in filled:
             for at in range(0, len(piece), _DATA_BYTES_MAX):

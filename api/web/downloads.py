@@ -105,7 +105,7 @@ async def download_archive(req: PageRequest, oid: str, form: str, stem: str, per
     ``rev`` as the flake's revision, where it expects a SHA-1.
     """
     query = f"?rev={oid}" if req.register.object_format is ObjectFormat.SHA1 else ""
-    export = Export("zip" if form == "zip" else "tar.gz", oid, f"{stem}/")
+    export = Export("zip" if form == "zip" else "tar.gz", oid, f"{stem}/", req.register)
     return await download(req, export, ARCHIVES[form], f"{stem}.{form}", f'<{permanent_url}{query}>; rel="immutable"')
 
 
@@ -126,8 +126,8 @@ async def download(
 ) -> ASGIApp:
     """Returns a response that streams the download. The ``ETag`` is the object id or hash, which identifies the content.
 
-    A file has a length and ranges. An ``Export`` has neither, and only a weak ``ETag``, because its bytes depend on the version
-    of git. An archive with large files has no ``ETag``, because its content changes when a missing file is uploaded.
+    A file has a length and ranges. An ``Export`` has neither, and only a weak ``ETag``, because the commit does not fully
+    determine its bytes. An archive with large files has no ``ETag``, because uploading a missing file changes it.
     """
     etag = f'"{wanted.sha256 if isinstance(wanted, LargeFile) else wanted.oid}"'
     headers = {**GUARDS, "content-security-policy": POLICY, **({"link": link} if link else {})}

@@ -7,6 +7,7 @@ from typing import Literal, Protocol
 from node.protocol.messages import InlinePack
 from node.protocol.model.change import PackRef
 from node.protocol.model.ids import Oid
+from node.protocol.model.register import Register
 
 
 class ObjectReader(Protocol):
@@ -56,11 +57,13 @@ class ObjectReader(Protocol):
 
 @dataclass(frozen=True, slots=True)
 class Export:
-    """Describes a download: a file's content, a commit's patch, or an archive of a commit. Archive paths get ``prefix``."""
+    """Describes a download: a file's content, or a commit's patch, time or archive. Archive paths get ``prefix``."""
 
-    form: Literal["blob", "patch", "tar", "tar.gz", "zip"]
+    form: Literal["blob", "patch", "time", "tar", "tar.gz", "zip"]
     oid: str
     prefix: str = ""
+    register: Register | None = None
+    """For an archive, the repository's state. ``export-subst`` can write the names of its refs into files."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -83,5 +86,5 @@ class RemoteArchive:
     """A request from ``git archive --remote``. The caller has checked its options."""
 
     request: bytes
-    version: int
-    """The repository's version. The request uses ref names, so its result depends on the version."""
+    register: Register | None
+    """The repository's state. The request uses the names of its refs."""

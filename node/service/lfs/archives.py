@@ -2,6 +2,8 @@
 
 Everything is streamed, so memory does not grow with the size of a file. A pointer is replaced only if its file is listed by the
 repository, or by a relative that the client may read. If a listed file cannot be read, the download fails.
+
+The archive of a tree is rewritten here too, because git dates its members by the clock.
 """
 
 import asyncio
@@ -30,6 +32,8 @@ LEVEL = 1
 """The default level of compression. Most large files are compressed already."""
 
 _SIZE_FIELD, _CHECKSUM_FIELD = slice(124, 136), slice(148, 156)
+_TIME_FIELD = slice(136, 148)
+_TIME_S_MAX = 8**11 - 1
 
 
 class LargeFileArchives:
@@ -39,7 +43,7 @@ class LargeFileArchives:
         self._access = access
         self._files = files
         self._limiter = ConcurrencyLimiter(
-            "archives with large files",
+            "archives of folders or with large files",
             at_once=ARCHIVES_MAX,
             at_once_each=ARCHIVES_EACH_MAX,
             waiting=ARCHIVES_WAITING_MAX,
@@ -59,19 +63,27 @@ class LargeFileArchives:
         by: Credential,
         client: str,
         level: int = LEVEL,
+        large_files: bool = True,
+        modified_at: int | None = None,
     ) -> AsyncGenerator[bytes, None]:
-        """Streams the archive, and closes ``tar``. May raise ``NodeError`` even after the first piece."""
+        """Streams the archive, and closes ``tar``. May raise ``NodeError`` even after the first piece.
+
+        Pointers are kept unless ``large_files`` is set. ``modified_at`` replaces the time of every member.
+        """
         relatives: list[Register] | None = None
 
         async def find(name: Digest) -> LargeFile | None:
             nonlocal relatives
+            if not large_files:
+                return None
             if name not in register.files and relatives is None:  # read the relatives only once: each read needs a majority
                 relatives = await self._files.relatives.all_readable(register, by)
             return next((each.files[name].file for each in (register, *(relatives or ())) if name in each.files), None)
 
         writer = ZipWriter(level) if form == "zip" else TarWriter(level if form == "tar.gz" else None)
         batch, batch_bytes = list[Member | bytes](), 0
-        async with aclosing(tar), self._limiter.turn(RepoId(client)), aclosing(self._parts(Reader(tar), find)) as parts:
+        parts = self._parts(Reader(tar), find, modified_at)
+        async with aclosing(tar), self._limiter.turn(RepoId(client)), aclosing(parts):
             async for part in parts:
                 batch.append(part)
                 batch_bytes += len(part.headers if isinstance(part, Member) else part)
@@ -82,18 +94,20 @@ class LargeFileArchives:
             yield await asyncio.to_thread(lambda: writer.write(batch) + writer.finish())
 
     async def _parts(
-        self, tar: "Reader", find: Callable[[Digest], Awaitable[LargeFile | None]]
+        self, tar: "Reader", find: Callable[[Digest], Awaitable[LargeFile | None]], modified_at: int | None
     ) -> AsyncGenerator[Member | bytes, None]:
         """Yields each member, followed by the pieces of its content."""
-        while member := await _next_member(tar):
+        while member := await _next_member(tar, modified_at):
             size = member.info.size
             start = await tar.exactly(min(size, BATCH_BYTES))
             name = file_named_by(start) if size in SIZES else None
             if name and (file := await find(name)):
                 yield _resized(member, file.size_bytes)
                 async with aclosing(as_bytes(self._files.download(file, 0))) as pieces:
-                    async for piece in pieces:
-                        yield piece
+                    content = Reader(pieces)  # gzip's output can depend on the sizes of the pieces, which vary by source
+                    for at in range(0, file.size_bytes, BATCH_BYTES):
+                        yield await content.exactly(min(file.size_bytes - at, BATCH_BYTES))
+                    await content.drain()
             else:
                 yield member
                 for at in range(0, size, BATCH_BYTES):
@@ -128,10 +142,12 @@ class Reader:
             pass
 
 
-async def _next_member(tar: Reader) -> Member | None:
+async def _next_member(tar: Reader, modified_at: int | None) -> Member | None:
     """Reads the headers of one member, or returns ``None`` at the end. The global header is a member without content."""
     headers, extended = b"", dict[str, str]()
     while any(block := await tar.exactly(BLOCKSIZE)):
+        if modified_at is not None:
+            block = _with_field(block, _TIME_FIELD, b"%011o\0" % min(modified_at, _TIME_S_MAX))
         headers += block
         try:
             info = TarInfo.frombuf(block, "utf-8", "surrogateescape")
@@ -163,9 +179,16 @@ def _extended(records: bytes) -> dict[str, str]:
 
 def _resized(member: Member, size: int) -> Member:
     """Sets the member's size. A size of 8 GiB or more is written in binary, as in GNU tar."""
-    header = bytearray(member.headers[-BLOCKSIZE:])
-    header[_SIZE_FIELD] = b"%011o\0" % size if size < 8**11 else b"\x80" + size.to_bytes(11)
-    header[_CHECKSUM_FIELD] = b" " * 8
-    header[_CHECKSUM_FIELD] = b"%07o\0" % sum(header)
+    value = b"%011o\0" % size if size < 8**11 else b"\x80" + size.to_bytes(11)
+    header = _with_field(member.headers[-BLOCKSIZE:], _SIZE_FIELD, value)
     member.info.size = size
     return Member(member.info, member.headers[:-BLOCKSIZE] + header)
+
+
+def _with_field(block: bytes, field: slice, value: bytes) -> bytes:
+    """Replaces one field of a tar header, and updates the checksum."""
+    header = bytearray(block)
+    header[field] = value
+    header[_CHECKSUM_FIELD] = b" " * 8
+    header[_CHECKSUM_FIELD] = b"%07o\0" % sum(header)
+    return bytes(header)

@@ -2,13 +2,14 @@
 
 from collections.abc import AsyncGenerator
 from contextlib import aclosing
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 
 from node.maintenance.repair.read_repair import HEAL_S, ReadRepair
 from node.ports.errors import FetchFailed, FetchRefused, ReadUnavailable, RepositoryAbsent
 from node.ports.object_reader import Export, RemoteArchive
-from node.ports.stored import Stored
+from node.ports.stored import Stored, as_bytes
+from node.protocol.model.ids import Oid
 from node.protocol.model.register import Register
 from node.replica.parts import ClusterView, Environment, Storage
 from node.replica.replicas import Replicas
@@ -76,11 +77,18 @@ class RepositoryContents:
         self, register: Register, export: Export | RemoteArchive, *, client: str = ""
     ) -> AsyncGenerator[bytes | Stored, None]:
         """Streams an export with back-pressure. It is queued like a fetch, and raises the same errors as ``upload_pack``."""
-        key = register.repository, await self._copy(register), export
+        version = export.register.position.version if export.register else None
+        key = register.repository, await self._copy(register), version, replace(export, register=None)
         async with aclosing(self._fetches.fetch(key, lambda: self._pieces(register, export), client=client)) as answer:
             async for piece in answer:
                 if not isinstance(piece, Waiting):
                     yield piece
+
+    async def commit_time(self, register: Register, oid: Oid, *, client: str) -> int | None:
+        """Returns the committer's time in seconds, or ``None`` if the object is neither a commit nor a tag of one."""
+        async with aclosing(as_bytes(self.export(register, Export("time", oid), client=client))) as pieces:
+            output = b"".join([piece async for piece in pieces])
+        return int(output.strip() or 0) if output else None
 
     async def _pieces(self, register: Register, export: Export | RemoteArchive) -> AsyncGenerator[bytes, None]:
         await self.folder(register)

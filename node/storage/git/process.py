@@ -111,6 +111,7 @@ class Git:
             "PATH": os.pathsep.join(dict.fromkeys((os.path.dirname(found), "/usr/bin", "/bin"))),
             "HOME": str(home),
             "LC_ALL": "C",
+            "TZ": "UTC0",  # a zip file stores local times
             "MALLOC_ARENA_MAX": "2",
             "GIT_CONFIG_NOSYSTEM": "1",
             "GIT_CONFIG_GLOBAL": os.devnull,

@@ -11,6 +11,7 @@ import asyncio
 import re
 from collections.abc import AsyncGenerator, Callable, Collection, Iterator
 from contextlib import aclosing, suppress
+from functools import partial
 from pathlib import Path
 
 from node.ports.errors import FetchFailed, FetchRefused
@@ -18,6 +19,7 @@ from node.ports.object_reader import Export, Log, RemoteArchive
 from node.protocol.model.ids import ZERO_OID, Oid
 from node.protocol.model.object_format import OID_PATTERN, ObjectFormat
 from node.storage.git.process import READ_BYTES, Git, GitProcess, Spawned, error_line, pack_bytes_in
+from node.storage.git.read.archives import archive_settings, without_hidden_refs
 from node.storage.git.receive.index_pack import objects_of
 
 HELD_BYTES = 1024**2
@@ -75,12 +77,14 @@ def upload_pack(git: Git, find: Callable[[], Path], protocol: str, request: byte
     return _streamed(git, spawn, request, HELD_QUIET_S if b"no-progress" in request else HELD_S)
 
 
-def export(git: Git, find: Callable[[], Path], wanted: Export | RemoteArchive | Log) -> AsyncGenerator[bytes, None]:
+async def export(git: Git, find: Callable[[], Path], wanted: Export | RemoteArchive | Log) -> AsyncGenerator[bytes, None]:
     """Streams an archive, log, blob or patch. Raises the same errors as ``upload_pack``."""
     request = b""
+    settings: dict[str, str] = {}
     if isinstance(wanted, RemoteArchive):
-        arguments = ["upload-archive", "."]
+        arguments = ["upload-archive"]
         request = wanted.request
+        settings = archive_settings(git)
     elif isinstance(wanted, Log):
         paths = ["--name-status", "--no-renames", "--diff-merges=first-parent"] if wanted.paths else []
         revisions = [wanted.tip] if wanted.known == ZERO_OID else [wanted.tip, f"^{wanted.known}"]
@@ -89,18 +93,30 @@ def export(git: Git, find: Callable[[], Path], wanted: Export | RemoteArchive | 
         arguments = ["log", "-z", f"-{wanted.count}", f"--format={wanted.format}", *order, *paths, *revisions, "--"]
     elif wanted.form == "blob":
         arguments = ["cat-file", "blob", wanted.oid]
+    elif wanted.form == "time":
+        arguments = ["log", "-1", "--format=%ct", wanted.oid, "--"]
     elif wanted.form == "patch":
         arguments = ["format-patch", "--stdout", "--no-signature", "--root", "-1", wanted.oid]
     else:
         arguments = ["archive", f"--format={wanted.form}", f"--prefix={wanted.prefix}", wanted.oid]
+        settings = archive_settings(git)
 
-    def spawn() -> Spawned:
+    def spawn(refs_folder: Path | None) -> Spawned:
         folder = find()
-        spawned = git.spawn(arguments, git.environment({}, {"GIT_DIR": str(folder)}), folder, nice=NICE)
+        git_dir = str(refs_folder or folder)
+        command = [*arguments, git_dir] if isinstance(wanted, RemoteArchive) else arguments
+        environment = git.environment(settings, {"GIT_DIR": git_dir, **objects_of(folder, None)})
+        spawned = git.spawn(command, environment, folder, nice=NICE)
         git.memory.add(spawned)
         return spawned
 
-    return _streamed(git, spawn, request, HELD_S)
+    register = None if isinstance(wanted, Log) else wanted.register
+    async with (
+        without_hidden_refs(git, register) as refs_folder,
+        aclosing(_streamed(git, partial(spawn, refs_folder), request, HELD_S)) as pieces,
+    ):
+        async for piece in pieces:
+            yield piece
 
 
 async def pack_between(
