@@ -1,6 +1,7 @@
 """The bug fixes that ``--without`` can remove: those of stored data, and those in ``rights/fixes.py``."""
 
 from node.maintenance.housekeeping import lfs_gc
+from node.protocol.model import default_branch
 from node.service.repositories import sweeps
 from tests.simulation.planted.planting import Mutation, replaced, rewritten
 from tests.stateful.rights import fixes as of_rights
@@ -28,6 +29,13 @@ _FIXES = (
         "sweep_as_previewed",
         "A sweep lists the orphans that it deletes.",
         rewritten(sweeps, "_garbage", ("listed(unreached - reach.named_files)", "[]")),
+    ),
+    Mutation(
+        "default-branch",
+        "docs/use/git.md",
+        "A branch that a tool keeps never becomes the default.",
+        (replaced(default_branch, "_is_kept_by_tool", lambda branch: False),),
+        scenario="push_a_tools_branch_first",
     ),
 )
 FIXES = {fix.name: fix for fix in _FIXES} | of_rights.FIXES
