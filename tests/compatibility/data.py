@@ -8,7 +8,7 @@ import random
 import re
 import tarfile
 
-from tests.compatibility import level_3, level_4, receiver
+from tests.compatibility import deferred, level_3, level_4, level_5, receiver
 from tests.compatibility.fixtures import FAR_NODE, GROWN_BASE_PORT, NODES, TIMEOUT_S
 from tests.support.cluster.harness import Work, free_port_range, git, refs_of, run
 from tests.support.waiting import wait
@@ -57,6 +57,16 @@ def record_listed(cluster, target):
     _archive(cluster, target / "listed.tar.xz", "backup")
 
 
+def record_deferred(cluster, target):
+    cluster.base_port = free_port_range(len(NODES))
+    cluster.cli("up", "--broker", "direct", "--base-port", str(cluster.base_port), "--admin", "alice")
+    _make_token_permanent(cluster)
+    cluster.wait_ready()
+    cluster.expected |= {"base_port": cluster.base_port, "token": cluster.token}
+    deferred.push_and_kill(cluster)
+    _archive(cluster, target / "deferred.tar.xz", deferred.SYNCED)
+
+
 def has_command(cluster, name):
     return cluster.cli(name, "--help", ok=False).code == 0
 
@@ -89,6 +99,8 @@ def _found(cluster, base_port, founders):
         level_3.fill(cluster)
     if has_command(cluster, "setup"):
         level_4.fill(cluster)
+    if has_command(cluster, "schedule-backup"):
+        level_5.fill(cluster)
     return work
 
 

@@ -5,6 +5,7 @@
     grown.tar.xz    Only for releases that can add nodes. The cluster began with node-1, and node-2 and node-3 joined. node-4
                     joined and was removed. node-5 is in a second region, and its outpost has an unsent push.
     listed.tar.xz   From level 3. Like clean.tar.xz, but with so many records that the list of repositories is on disk.
+    deferred.tar.xz From 0.6.0. Three nodes that were killed before they synced some pushes; see ``deferred.py``.
     setup.tar.xz    From 0.5.0. The files of three machines and a user's laptop; ``machines.py`` describes them.
 
 Each other archive contains ``.gitquorum/`` and ``expected.json``, in which the release describes its own data. The keys and
@@ -29,7 +30,7 @@ from tests.support.cluster.harness import Cluster, free_port_range, run, run_git
 from tests.support.waiting import wait
 
 FOLDER = Path(__file__).parent / "releases"
-RELEASES = ("c5eb477", "bc91165", "0252c061", "9500abfe", "7146d9fd")
+RELEASES = ("c5eb477", "bc91165", "0252c061", "9500abfe", "7146d9fd", "1097801f")
 """The commits of all releases, oldest first."""
 LATEST = RELEASES[-1]
 STATES = ("clean", "killed")

@@ -25,6 +25,7 @@ DRILL_TOKEN = "a-drill-token-for-this-test"
 
 _TYPES = {dict: "object", list: "array", str: "string", bool: "boolean", int: "number", float: "number"}
 _HEADERS = re.compile(r"x-gitquorum-.*|x-request-id|location|link|etag|allow")
+_IF_MATCH = re.compile(r" If-Match:(\S+)")
 _FOR_OPERATORS = ("/-/nodes", "/-/invitations", "/-/recover")
 _VARYING = re.compile(r"phases_ms$")
 """Objects whose keys depend on timing."""
@@ -45,7 +46,7 @@ def declared(python, checkout):
 def _chart_values(chart):
     if not chart.exists():
         return
-    yield from (f"chart value {field}" for field in _fields(yaml.safe_load((chart / "values.yaml").read_text())))
+    yield from (f"chart value {field}" for field in fields_of(yaml.safe_load((chart / "values.yaml").read_text())))
     templates = "".join(path.read_text() for path in (chart / "templates").iterdir())
     yield from (f"chart value ${path} is used" for path in re.findall(r"\.Values((?:\.\w+)+)", templates))
     pending = [("$", json.loads((chart / "values.schema.json").read_text()))]
@@ -90,7 +91,7 @@ def observed(cluster, release, calls):
         event = receiver.event_in(headers, body)
         kind = event.get("type") or f"{hook} {headers.get('x-github-event', 'message')}"
         facts.update(f"webhook header {name}" for name in headers if name.startswith(("webhook-", "x-github-", "x-hub-")))
-        facts.update(f"webhook {kind} {field}" for field in _fields(event))
+        facts.update(f"webhook {kind} {field}" for field in fields_of(event))
     return facts
 
 
@@ -127,14 +128,15 @@ def _command(cluster, call, known):
     if words[1] != "doctor":  # the exit code of `doctor` depends on the machine
         yield f"exit {ran.code}"
     if "--json" in words and ran.out:
-        yield from _fields(ran.json())
+        yield from fields_of(ran.json())
     if words[1] == "up" and "--regions" not in words:  # --regions starts a separate cluster
         cluster.wait_ready()
 
 
 def _request(cluster, call, values):
     """Yields the facts of one request. Adds the ID in the response to ``values``, as ``calls.txt`` describes."""
-    method, path, *body = call.split(maxsplit=2)
+    condition = _IF_MATCH.search(call)
+    method, path, *body = _IF_MATCH.sub("", call).split(maxsplit=2)
     headers = {"X-Gitquorum-Drill": DRILL_TOKEN} if "/drill/" in path and not cluster.token else {}
     if method == "PAGE":
         method, headers = "GET", {"Accept": "text/html", "Cookie": _sign_in(cluster)}
@@ -142,6 +144,8 @@ def _request(cluster, call, values):
         headers = dict.fromkeys(("Accept", "Content-Type"), "application/vnd.git-lfs+json")
     elif method != "GET" and path.startswith(_FOR_OPERATORS):
         headers = {"Authorization": f"Bearer {cluster.operator_token}"}
+    if condition:
+        headers["If-Match"] = condition[1]
     response = cluster.http(1, method, path, json.loads(body[0]) if body else None, headers)
     problem = response.body.get("type") if isinstance(response.body, dict) else None
     if problem in ("/problems/no-such-path", "/problems/method-not-allowed", "/problems/dumb-http", "/problems/not-acceptable"):
@@ -150,8 +154,10 @@ def _request(cluster, call, values):
     yield from (f"header {name}" for name in map(str.lower, response.headers) if _HEADERS.fullmatch(name))
     if isinstance(response.body, dict) and "id" in response.body:
         values[f"{path.partition('?')[0].rpartition('/')[2].upper()}_ID"] = str(response.body["id"])
+    if "dry_run=true" in path and "basis" in response.body:
+        values["BASIS"] = response.body["basis"]
     if not isinstance(response.body, bytes):
-        yield from _fields(response.body)
+        yield from fields_of(response.body)
 
 
 def _sign_in(cluster):
@@ -160,17 +166,17 @@ def _sign_in(cluster):
     return response.headers.get("Set-Cookie", "").partition(";")[0]
 
 
-def _fields(value, path="$"):
+def fields_of(value, path="$"):
     if value is None:
         yield f"{path}: null"
         return
     yield f"{path}: {_TYPES[type(value)]}"
     if isinstance(value, list):
         for item in value:
-            yield from _fields(item, f"{path}[]")
+            yield from fields_of(item, f"{path}[]")
     elif isinstance(value, dict) and not _VARYING.search(path):
         for key, item in value.items():
-            yield from _fields(item, f"{path}.{key}")
+            yield from fields_of(item, f"{path}.{key}")
 
 
 def missing(earlier, present):

@@ -2,6 +2,8 @@
 
 It holds three machines, whose nodes were killed after a push, and the laptop that made the push. Each is a folder with the
 paths of a real machine. The signed history contains the URLs, so the ports are fixed.
+
+From 0.6.0, the first machine has a public URL, and a scheduled backup with the shared keys.
 """
 
 import json
@@ -12,13 +14,33 @@ import shutil
 import tarfile
 from contextlib import ExitStack, closing, contextmanager
 
-from tests.compatibility.fixtures import extract
+from node.command.local import authority
+from tests.compatibility.fixtures import TIMEOUT_S, extract
+from tests.compatibility.interface import fields_of
 from tests.support.cluster.harness import Work, git, run
 from tests.support.cluster.service_machine import GID, UID, ServiceMachine
+from tests.support.waiting import wait
 
 PORT, SSH_PORT = 10965, 10966
 URLS = {"git1": f"https://127.0.0.1:{PORT}", "git2": f"https://127.0.0.2:{PORT}", "git3": f"https://127.0.0.3:{PORT}"}
 REPOSITORY = "ada/web"
+PUBLIC_URL = f"https://localhost:{PORT}"
+BACKUP = "srv/backup"
+CALLS = (
+    "schedule-backup $BACKUP --dry-run --json",
+    "schedule-backup $BACKUP --keep 3 --at 04:00 --yes --json",
+    "backup make $BACKUP --with-keys --json",
+    "schedule-backup --off --yes --json",
+    "repo rescue --json",
+    f"set-public-url {PUBLIC_URL} --dry-run --json",
+    f"set-public-url {PUBLIC_URL} --force --yes --json",
+    "install-certificate lineage --dry-run --json",
+    "install-certificate lineage --force --yes --json",
+    "node replace node-3 --yes --json",
+    "uninstall --json",
+    "uninstall --purge --force --yes --json",
+)
+"""Commands that need a machine, and so cannot be in ``calls.txt``. They run on the first one, while the last one is down."""
 _KEPT = ("srv", "etc", "root")
 _ROOT = b"@ROOT@"
 """Stands for the machine's temporary root in the archived files."""
@@ -40,10 +62,16 @@ def record(python, target, scratch):
         work = Work.init(scratch / "work")
         expected = {"main": work.commit(), "summary": summary_of(others[-1])}
         work.git("push", f"{first.url}/{REPOSITORY}.git", "main", **login_of(laptop))
+        has_schedule = first.run("schedule-backup", "--help").code == 0
+        if has_schedule:
+            _schedule_backup(first)
         for machine in machines.values():
             machine.kill()
         for name, machine in machines.items():
             _copy(machine.root, scratch / name, bytes(machine.root), _ROOT)
+        if has_schedule:
+            start(first, others[0])
+            expected["calls"] = observed(first, CALLS)
     (scratch / "expected.json").write_text(json.dumps(expected))
     with tarfile.open(target / "setup.tar.xz", "w:xz", preset=8 | lzma.PRESET_EXTREME) as archive:
         for name in (*machines, "expected.json"):
@@ -58,9 +86,33 @@ def unpacked(release, folder):
         for name, machine in machines.items():
             _copy(folder / name, machine.root, _ROOT, bytes(machine.root))
             if name in URLS:
-                run(["chown", "-R", f"{UID}:{GID}", str(machine.folder)], os.environ, folder)
+                run(["chown", "-R", f"{UID}:{GID}", *map(str, machine.root.glob("srv/*"))], os.environ, folder)
         *servers, laptop = machines.values()
         yield servers, laptop, expected
+
+
+def start(*servers):
+    for machine in servers:
+        machine.start()
+    for machine in servers:
+        wait_for_read(machine)
+
+
+def wait_for_read(machine):
+    wait(lambda: machine.run("repo", "show", REPOSITORY).code == 0, TIMEOUT_S, "a read", 1)
+
+
+def observed(machine, calls):
+    """Returns the typed fields of each call's result. Every call must succeed."""
+    lineage = machine.home / "lineage"
+    lineage.mkdir()
+    shutil.copy(machine.folder / authority.CERTIFICATE, lineage / "fullchain.pem")
+    shutil.copy(machine.folder / authority.KEY, lineage / "privkey.pem")
+    found = {}
+    for call in calls:
+        words = call.replace("$BACKUP", str(machine.root / BACKUP)).split()
+        found[call] = sorted(set(fields_of(machine.run(*words).json)))
+    return found
 
 
 def summary_of(machine):
@@ -78,6 +130,16 @@ def login_of(laptop):
 def clone(laptop, machine, path):
     git("clone", f"{machine.url}/{REPOSITORY}.git", str(path), cwd=path.parent, **login_of(laptop))
     return Work(path)
+
+
+def _schedule_backup(machine):
+    for words in (
+        ("set-public-url", PUBLIC_URL),
+        ("schedule-backup", str(machine.root / BACKUP), "--keep", "2", "--at", "03:15"),
+    ):
+        result = machine.run(*words, "--yes")
+        assert result.code == 0, result.err
+    assert (machine.root / BACKUP / "keys.json").exists()
 
 
 @contextmanager

@@ -15,6 +15,13 @@ from tests.compatibility import data, interface, machines, receiver
 from tests.compatibility.checkout import check_runs_own_source
 from tests.compatibility.fixtures import FOLDER, RELEASES, STATES, Installation, having, richest, unpack
 
+LATER_STATES = (
+    ("grown", "node", data.record_grown),
+    ("listed", "ca", data.record_listed),
+    ("deferred", "schedule-backup", data.record_deferred),
+)
+"""Each state, a command that came with the first release that has the state, and its recorder."""
+
 
 def record(release, checkout, scratch):
     target, python = FOLDER / release, str(checkout / ".venv/bin/python")
@@ -24,7 +31,7 @@ def record(release, checkout, scratch):
     if not all((target / f"{state}.tar.xz").exists() for state in STATES):
         with receiver.receiving(), closing(Installation(scratch, python=python, settings=receiver.SETTINGS)) as cluster:
             data.record(cluster, target)
-    for state, command, record_state in (("grown", "node", data.record_grown), ("listed", "ca", data.record_listed)):
+    for state, command, record_state in LATER_STATES:
         (scratch / state).mkdir()
         cluster = Installation(scratch / state, python=python, settings=receiver.SETTINGS)
         if data.has_command(cluster, command) and release not in having(state):

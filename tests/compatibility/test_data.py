@@ -7,13 +7,15 @@ import shutil
 import tempfile
 import tomllib
 from contextlib import closing
+from dataclasses import replace
+from itertools import product
 from operator import itemgetter
 from pathlib import Path
 
 import pytest
 from standardwebhooks import Webhook
 
-from tests.compatibility import interface, level_4, machines, metadata, receiver
+from tests.compatibility import deferred, interface, level_4, level_5, machines, metadata, receiver
 from tests.compatibility.fixtures import (
     FAR_NODE,
     FOLDER,
@@ -59,6 +61,32 @@ def test_a_stopped_cluster_has_all_its_data_before_and_after_it_is_finalized(rel
         check_no_data_was_given_up(cluster)
         check_webhooks(cluster, deliveries, push(cluster))
         check_undelete(cluster)
+        check_new_reports(cluster)
+        check_wiki_follows(cluster)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("release", having("deferred"))
+def test_pushes_whose_sync_was_deferred_survive_with_and_without_their_files(release, tmp_path):
+    with closing(unpack(release, "deferred", tmp_path)) as cluster:
+        deferred.check_deferred(cluster)
+        deferred.lose_unsynced_files(cluster)
+        cluster.up()
+        cluster.wait_ready()
+        replicas = list(product(NODES, deferred.REPOSITORIES))
+        for node, name in replicas:
+            cluster.read(node, f"/repos/{name}")
+            assert clone(cluster, node, name, "--mirror").refs() == cluster.expected["refs"]
+        assert cluster.cli("upgrade", "finalize", "--json").json()["state"] == "finalized"
+        work = clone(cluster, 2, deferred.LOST)
+        work.commit()
+        work.git("push")
+        cluster.cli("verify")
+        check_no_data_was_given_up(cluster)
+        cluster.cli("down")
+        for node, name in replicas:
+            assert not deferred.unsynced_packs(cluster, node, name)
+            git("fsck", cluster.expected["refs"]["refs/heads/main"], cwd=cluster.folder_of(node, name))
 
 
 @pytest.mark.long
@@ -71,10 +99,8 @@ def test_the_machines_of_setup_start_are_finalized_and_accept_the_old_login(rele
         return result
 
     with machines.unpacked(release, tmp_path) as (servers, laptop, expected):
-        for machine in servers:
-            machine.start()
-        for machine in (*servers, laptop):
-            wait(lambda machine=machine: machine.run("repo", "show", machines.REPOSITORY).code == 0, TIMEOUT_S, "a read", 1)
+        machines.start(*servers)
+        machines.wait_for_read(laptop)
         summary = machines.summary_of(servers[-1])
         assert summary.keys() >= expected["summary"].keys()
         assert all(
@@ -208,6 +234,9 @@ def check_restore(old, folder):
         check_quotas(cluster, 2)
         check_records(cluster, 2)
         check_owners(cluster, 2)
+        check_reporters(cluster, 2)
+        check_new_reports(cluster)
+        check_wiki_follows(cluster)
         check_logins(cluster, 2)
         check_metadata(cluster, 2)
         write_metadata(cluster, "restored")
@@ -268,6 +297,9 @@ def check_node(cluster, node):
         for former, name in cluster.expected["renamed_with_owner"].items():
             assert cluster.read(node, f"/repos/{former}")["repo_id"] == name
         assert cluster.read(node, level_4.LAST_USE)["credentials"][0]["last_used"] == cluster.expected["last_use"]
+    for former, name in cluster.expected.get("renamed_wikis", {}).items():
+        assert cluster.read(node, f"/repos/{former}")["repo_id"] == name
+    check_reporters(cluster, node)
     check_metadata(cluster, node)
 
 
@@ -285,11 +317,38 @@ def check_owners(cluster, node):
     readers = {"works/site": {"member", "grantee"}, "erika/handbook": {*tokens}}
     for name, allowed in readers.items():
         for holder, token in {**tokens, "guest": ""}.items():
-            response = cluster.served(node, f"/repos/{name}/refs", {"Authorization": f"Bearer {token}" if token else ""})
+            response = replace(cluster, token=token).served(node, f"/repos/{name}/refs")
             assert (response.status == 200) == (holder in allowed), (name, holder, response.body)
     work = clone(cluster, node, "works/site")
     work.commit()
     assert "ci/build" in work.git("push", cluster.remote(node, "works/site", tokens["member"]), "main", ok=False).err
+
+
+def check_reporters(cluster, node):
+    if "reporters" in cluster.expected:
+        level_5.check_reporters(cluster, node)
+
+
+def check_new_reports(cluster):
+    """Checks that the old rules and tokens work with new statuses, which replace only their own reporters' failures."""
+    if "reporters" not in cluster.expected:
+        return
+    for reporter in ("gus", "ci"):
+        level_5.report(cluster, level_5.GATED, "failed", reporter, "success")
+    level_5.check_reporters(cluster, 2, ["failed"], {"by-group/failed", "by-token/failed"})
+
+
+def check_wiki_follows(cluster):
+    """Checks that a public wiki is hidden and renamed with its repository."""
+    if "renamed_wikis" not in cluster.expected:
+        return
+    wiki = f"/repos/{level_5.GATED}.wiki"
+    guest = replace(cluster, token="")
+    assert guest.served(1, wiki).status == 200
+    cluster.write(1, "PATCH", f"/api/v3/repos/{level_5.GATED}", {"private": True})
+    assert guest.served(1, wiki).status in (401, 404)
+    cluster.cli("repo", "rename", level_5.GATED, "lab/final")
+    assert cluster.read(1, wiki)["repo_id"] == "lab/final.wiki"
 
 
 def check_logins(cluster, node):
@@ -347,6 +406,9 @@ def check_undelete(cluster):
         assert clone(cluster, 2, f"{name}-back", "--mirror").refs() == refs
     for name, expected in cluster.expected.get("trashed_metadata", {}).items():
         metadata.check(cluster, 2, f"{name}-back", expected)
+    if refs := cluster.expected.get("trashed_wiki"):
+        cluster.cli("repo", "undelete", level_5.TRASHED)
+        assert clone(cluster, 2, f"{level_5.TRASHED}.wiki", "--mirror").refs() == refs
 
 
 def check_quotas(cluster, node):

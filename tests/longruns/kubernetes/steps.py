@@ -20,7 +20,8 @@ from tests.support.waiting import wait
 
 ROOT = Path(__file__).parents[3]
 IMAGE = "registry.example.org/gitquorum"
-OLD_COMMIT, OLD_VERSION = "7146d9fd", "0.5.0"
+OLD_COMMIT = "1097801f"
+OLD_VERSION = "0.6.0"
 STEP_S = 900.0
 AFTER_S = 10.0
 """The clients go on for this long after each step, whose effects may come late."""
