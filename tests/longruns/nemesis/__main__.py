@@ -18,6 +18,7 @@ from tests.longruns.nemesis.checks.repository_model import RepositoryModel, call
 from tests.longruns.nemesis.faults import KINDS
 from tests.longruns.nemesis.faulty_cluster import is_renamed, missing
 from tests.longruns.nemesis.history import History, read
+from tests.longruns.nemesis.lag import LAG
 from tests.longruns.nemesis.run import RunOptions, Summary, explained, new_folder, run, write
 from tests.longruns.nemesis.slow_disks import SLOW_KINDS
 
@@ -26,7 +27,7 @@ def main() -> int:
     parser = argparse.ArgumentParser(prog="python -m tests.longruns.nemesis", description=__doc__)
     parser.add_argument("--minutes", type=float, default=10.0, help="of faults; starting and judging come on top (10)")
     parser.add_argument("--seed", type=int, default=None, help="which faults strike, and what clients want (from the clock)")
-    faults = [*(kind.name for kind in (*KINDS, *SLOW_KINDS)), *(drop.value for drop in Drop)]
+    faults = [*(kind.name for kind in (*KINDS, *SLOW_KINDS)), *(drop.value for drop in Drop), LAG]
     parser.add_argument("--faults", default="all", help=f"all, or some of: {', '.join(faults)}")
     parser.add_argument("--placement", action="store_true", help="five nodes, three copies, renames, and changing members")
     parser.add_argument(
@@ -41,6 +42,7 @@ def main() -> int:
     parser.add_argument("--persons", type=int, default=6, help="clients that speak HTTP by themselves (6)")
     parser.add_argument("--git-users", type=int, default=1, help="clients that are stock git, behind a load balancer (1)")
     parser.add_argument("--ssh-users", type=int, default=0, help="the same over SSH (0)")
+    parser.add_argument("--teammates", type=int, default=2, help="users of stock git who share a token and roll back (2)")
     parser.add_argument(
         "--json", action="store_true", help="the summary as JSON on standard output; progress is on standard error"
     )
@@ -66,6 +68,7 @@ def main() -> int:
         options.persons,
         options.git_users,
         ssh_users=options.ssh_users,
+        teammates=options.teammates,
         placement=options.placement,
         long_list=options.placement and options.long_list is not False,
         regions=options.regions or options.outposts,
@@ -89,7 +92,7 @@ def main() -> int:
         shutil.rmtree(folder)
     else:
         sys.stderr.write(
-            f"data: {folder} (history.jsonl, changes.jsonl, outages.jsonl, summary.json, cluster/node-*/log; "
+            f"data: {folder} (history.jsonl, reports.jsonl, changes.jsonl, outages.jsonl, summary.json, cluster/node-*/log; "
             "disks are images to mount)\n"
         )
     return 0 if summary.good else 1

@@ -26,7 +26,7 @@ WITHHELD_S = (0.0, 0.0, 0.2, 1.0)
 IN_FLIGHT_S = (0.0, 0.002, 0.01, 0.05)
 """How long a node may work on a push before the client's connection breaks."""
 
-_PUSH = re.compile(rb"POST \S+/git-receive-pack .*?\r\n\r\n.*?[0-9a-f]{44,68} ([0-9a-f]{40,64}) refs/", re.DOTALL)
+_PUSH = re.compile(rb"POST \S+/git-receive-pack .*?\r\n\r\n.*?[0-9a-f]{44,68} [0-9a-f]{40,64} refs/", re.DOTALL)
 _LENGTH = re.compile(rb"\r\ncontent-length: *(\d+)", re.IGNORECASE)
 _CHUNKED = re.compile(rb"\r\ntransfer-encoding: *chunked", re.IGNORECASE)
 _TOLD = re.compile(rb"(?<=^HTTP/1\.1 )\d+|(?:ok|ng) refs/[^\n]*|gitquorum: [^\n]*|outcome unknown[^\n]*")
@@ -46,15 +46,15 @@ class Drop(Enum):
 
 
 class Balancer:
-    """The state that all clients' ports share: the nodes, the current fault, and the record of POSTs."""
+    """The state that all clients' ports share: the nodes and the current fault."""
 
     def __init__(self, urls: Mapping[int, str], seed: int) -> None:
         self.urls = urls
         self.rng = Random(f"{seed}/balancer")
         self.drop: Drop | None = None
         """What happens to the first POST of each push."""
-        self.posts: dict[str, list[Post]] = {}
-        """The POSTs of each push, keyed by the ID of the pushed commit."""
+        self._struck: list[list[Post]] = []
+        """The POSTs of each push that has lost an answer during the current fault."""
         self._dropped = asyncio.Event()
 
     @property
@@ -68,7 +68,7 @@ class Balancer:
 
     async def _lose_answers(self, drop: Drop, scene: Scene) -> int:
         """Loses answers for a few seconds. A drop that curl can repeat counts only if the repeat has reached another node."""
-        before = set(self.posts)
+        self._struck.clear()
         self._dropped.clear()
         self.drop = drop
         try:
@@ -77,13 +77,14 @@ class Balancer:
             await scene.hold(max(WITHHELD_S) + 0.5, 5.0)
         finally:
             self.drop = None
-        struck = [posts for oid, posts in self.posts.items() if oid not in before and posts[0].dropped]
+        struck = [posts for posts in self._struck if posts[0].dropped == drop.value]
         if drop in (Drop.ANSWER, Drop.IN_FLIGHT):
             return sum(posts[-1].node != posts[0].node for posts in struck)
         return len(struck)
 
     def note_drop(self, posts: list[Post], drop: Drop) -> None:
         posts[0] = replace(posts[0], dropped=drop.value)
+        self._struck.append(posts)
         self._dropped.set()
 
 
@@ -93,6 +94,8 @@ class Frontend(Link):
     def __init__(self, client: str, balancer: Balancer) -> None:
         super().__init__(client, "balancer", self._choose)
         self.balancer = balancer
+        self.posts: list[Post] = []
+        """The POSTs of the current command."""
         self._node = 0
         self._next: int | None = None
 
@@ -100,6 +103,7 @@ class Frontend(Link):
         """Returns the URL for the next git command, whose first connection goes to ``node``."""
         await self.listen()
         self._next = node
+        self.posts = []
         return f"http://127.0.0.1:{self.port}"
 
     def _choose(self) -> int:
@@ -116,12 +120,13 @@ class Frontend(Link):
         other: asyncio.StreamWriter,
     ) -> None:
         node = self._node
+        posts = self.posts
         with suppress(asyncio.IncompleteReadError):
             while not writer.is_closing():
                 request = await _message(reader)
                 other.write(request)
-                if pushed := _PUSH.match(request):
-                    await self._answer_push(self.balancer.posts.setdefault(pushed[1].decode(), []), node, back, writer)
+                if _PUSH.match(request):
+                    await self._answer_push(posts, node, back, writer)
                 else:
                     writer.write(await _message(back))
 

@@ -16,7 +16,7 @@ from random import Random
 from node.protocol.model.object_format import ObjectFormat
 from tests.longruns.nemesis.balancer import Balancer, Frontend
 from tests.longruns.nemesis.clients import TIMEOUT_S, ParsedResponse, Recorder, told_committed, told_refused
-from tests.longruns.nemesis.history import ZERO, Kind, Operation, Outcome, Update, refs
+from tests.longruns.nemesis.history import ZERO, Kind, Operation, Outcome, Post, Update, refs
 from tests.support.cluster.harness import GIT, git, git_environment, refs_of
 from tests.support.regions.commits import format_of
 from tests.support.values.ssh import ssh_command
@@ -25,7 +25,7 @@ LARGE_EVERY, LARGE_BYTES = 12, (256 * 1024, 1280 * 1024)
 """Every twelfth push has a blob in this range of sizes. Curl can repeat a POST of up to 1 MiB, and git streams a larger one."""
 
 _REFUSED = re.compile(r"^!\t.*\[(?:remote )?rejected\] \((.*)\)$", re.MULTILINE)
-_UNSENT = re.compile(r"^fatal: unable to access .*: (?:Failed to connect|.* error: 5\d\d)|^ssh: connect to host", re.MULTILINE)
+UNSENT = re.compile(r"^fatal: unable to access .*: (?:Failed to connect|.* error: 5\d\d)|^ssh: connect to host", re.MULTILINE)
 
 
 class GitClient:
@@ -35,13 +35,17 @@ class GitClient:
         """``remote`` is the load balancer, or maps node numbers to their SSH URLs."""
         self.name = name
         self.token = ""
-        """The client's own token. A node tells a repeat from a new push by what it has advertised to the push's credential."""
         self._urls = remote.urls if isinstance(remote, Balancer) else remote
         self._frontend = Frontend(name, remote) if isinstance(remote, Balancer) else None
         self._recorder = recorder
         self._folder = folder
         self._count = 0
         self._via = "git" if self._frontend else "ssh"
+
+    @property
+    def posts(self) -> tuple[Post, ...]:
+        """The POSTs of the latest command, if it was a push through the load balancer."""
+        return tuple(self._frontend.posts) if self._frontend else ()
 
     def open(self) -> None:
         for each in ObjectFormat:
@@ -62,7 +66,7 @@ class GitClient:
     async def read(self, node: int, repository: str) -> Operation:
         """Reads the refs with ``git ls-remote``."""
         start = self._recorder.now()
-        code, out, err = await self._git(repository, "ls-remote", await self._url(node, repository))
+        code, out, err = await self.git(repository, "ls-remote", await self.url(node, repository))
         if code == 0:
             told = ParsedResponse(Outcome.COMMITTED, value=refs(refs_of(out)))
         elif "not found" in err:
@@ -73,23 +77,22 @@ class GitClient:
 
     async def push(self, node: int, repository: str, ref: str) -> Operation | None:
         """Fetches the ref, commits on top of it and pushes. Returns ``None`` if a step before the push has failed."""
-        url = await self._url(node, repository)
-        code, _, err = await self._git(repository, "fetch", "--quiet", "--no-tags", url, f"+{ref}:refs/seen")
+        url = await self.url(node, repository)
+        code, _, err = await self.git(repository, "fetch", "--quiet", "--no-tags", url, f"+{ref}:refs/seen")
         if code and "couldn't find remote ref" not in err:
             return None
         old = ZERO if code else await self._oid(repository, "rev-parse", "refs/seen")
-        new = old and await self._commit(repository, old)
+        new = old and await self.commit(repository, old)
         if not new or node not in self._urls:
             return None
-        url, start = await self._url(node, repository), self._recorder.now()
+        url, start = await self.url(node, repository), self._recorder.now()
         lease = f"--force-with-lease={ref}:{'' if old == ZERO else old}"
-        told = told_by_git(*await self._git(repository, "push", "--porcelain", lease, url, f"{new}:{ref}"))
-        posts = self._frontend.balancer.posts.get(new, ()) if self._frontend else ()
+        told = told_by_git(*await self.git(repository, "push", "--porcelain", lease, url, f"{new}:{ref}"))
         return self._recorder.add(
-            self.name, Kind.PUSH, repository, node, start, told, self._via, (Update(ref, old, new),), posts=posts
+            self.name, Kind.PUSH, repository, node, start, told, self._via, (Update(ref, old, new),), posts=self.posts
         )
 
-    async def _commit(self, repository: str, old: str) -> str:
+    async def commit(self, repository: str, old: str) -> str:
         self._count += 1
         text, tree = f"{self.name} {self._count} {self._folder}", format_of(repository).empty_tree
         if self._count % LARGE_EVERY == 0:
@@ -100,15 +103,15 @@ class GitClient:
 
     async def _oid(self, repository: str, *arguments: str, stdin: bytes = b"") -> str:
         """Runs a local command that prints an object ID. Returns "" if it fails, as it may by a timeout."""
-        code, out, _ = await self._git(repository, *arguments, stdin=stdin)
+        code, out, _ = await self.git(repository, *arguments, stdin=stdin)
         return "" if code else out.strip()
 
-    async def _url(self, node: int, repository: str) -> str:
+    async def url(self, node: int, repository: str) -> str:
         """Returns a repository's URL. For even-numbered nodes the name is in upper case."""
         base = await self._frontend.url(node) if self._frontend else self._urls[node]
         return f"{base}/{repository if node % 2 else repository.upper()}.git"
 
-    async def _git(self, repository: str, *arguments: str, stdin: bytes = b"") -> tuple[int, str, str]:
+    async def git(self, repository: str, *arguments: str, stdin: bytes = b"") -> tuple[int, str, str]:
         """Runs git and returns its exit code, stdout and stderr. The code is -1 after a timeout."""
         headers = {"Authorization": f"Authorization: Bearer {self.token}"} if self.token else {}
         process = await asyncio.create_subprocess_exec(
@@ -146,6 +149,6 @@ def told_by_git(code: int, out: str, err: str) -> ParsedResponse:
         return ParsedResponse(Outcome.UNKNOWN, err[-300:])
     if refused := _REFUSED.search(out):
         return told_refused(refused[1])
-    if _UNSENT.search(err):
+    if UNSENT.search(err):
         return ParsedResponse(Outcome.UNSENT, err[-300:])
     return ParsedResponse(Outcome.UNKNOWN, err[-300:])

@@ -27,10 +27,13 @@ from tests.longruns.nemesis.git_client import GitClient
 from tests.longruns.nemesis.grants import SETTINGS as GRANT_SETTINGS
 from tests.longruns.nemesis.grants import Grants
 from tests.longruns.nemesis.history import History, Kind, Outcome
+from tests.longruns.nemesis.lag import lag_kind
 from tests.longruns.nemesis.long_list import BUILT, lengthen_list
 from tests.longruns.nemesis.members import unfinished_moves
 from tests.longruns.nemesis.plan import STALLED, Tally, chosen, record_stalls, strike
 from tests.longruns.nemesis.renames import Family, Renames
+from tests.longruns.nemesis.team import REPOSITORY as TEAM_REPOSITORY
+from tests.longruns.nemesis.team import Team
 from tests.longruns.nemesis.workload import KIB, GitUser, Person, Repositories, sweep, write_branches
 from tests.support.regions.commits import SHA256_SUFFIX, format_of
 from tests.support.regions.ledger import Ledger
@@ -105,6 +108,9 @@ class Summary:
     posts_repeated_to_another_node: int = 0
     repeats: dict[str, int] = field(default_factory=dict)
     """The number of repeated pushes by the outcome that git reported."""
+    team_reports: dict[str, int] = field(default_factory=dict)
+    """The number of git's reports to the users who share a token, by what they said about a ref."""
+    team_violations: int = 0
     list_indexes_built: int = 0
     grants: dict[str, int] = field(default_factory=dict)
     """The number of grants and revocations by outcome, and of the reads that were checked against them."""
@@ -159,6 +165,8 @@ class RunOptions:
     configurations_max: int = CONFIGURATIONS_MAX
     ssh_users: int = 0
     """The number of SSH clients. With them, or with faults of the load balancer, the cluster requires tokens."""
+    teammates: int = 2
+    """The number of users of stock git who share a token and return to earlier values."""
     placement: bool = False
     long_list: bool = False
     regions: bool = False
@@ -178,7 +186,12 @@ async def run(options: RunOptions, say: Say) -> Summary:
     recorder = Recorder(History(options.folder / "history.jsonl"))
     renames = Renames(cluster, recorder, options.seed)
     balancer = Balancer(cluster.urls, options.seed)
-    more = [renames.kind] * options.placement + balancer.kinds * bool(options.git_users)
+    team = Team(balancer, recorder, options.folder, options.seed, options.teammates)
+    more = [renames.kind] if options.placement else []
+    if options.git_users or team.users:
+        more += balancer.kinds
+    if team.users:
+        more.append(lag_kind(team))
     kinds, impossible = chosen(options.faults, cluster, more)
     grants = Grants(cluster, recorder, options.seed) if options.grants else None
     cluster.closed = options.grants or bool(options.ssh_users) or any(kind.group == "clients" for kind in kinds)
@@ -200,14 +213,21 @@ async def run(options: RunOptions, say: Say) -> Summary:
         ledgers = await _make_outposts(cluster) if options.outposts else []
         if grants:
             await grants.prepare()
+        if team.users:
+            await cluster.insist("POST", "/repos", {"repo_id": TEAM_REPOSITORY}, (201, 409))
+            await team.open(cluster.token)
         began = time.monotonic()
-        await _storm(options, cluster, balancer, kinds, repositories, renames, grants, ledgers, recorder, tally, say)
+        await _storm(options, cluster, balancer, kinds, repositories, renames, team, grants, ledgers, recorder, tally, say)
         summary.seconds = round(time.monotonic() - began, 1)
         say("peace: everything is mended")
         await _log_tail(cluster, repositories, recorder)
         await cluster.count_delegated()
         final_names, unsettled = await renames.settle()
         names = [*(each.name for each in repositories.all), *final_names.values()]
+        if team.users:
+            names.append(TEAM_REPOSITORY)
+            for number in cluster.members:  # A read brings a read replica up to date.
+                await cluster.answered(number, f"/repos/{TEAM_REPOSITORY}/refs")
         unsettled += await unfinished_moves(cluster) if cluster.listed else []
         for ledger in ledgers:
             await _judge_outpost(summary, cluster, ledger)
@@ -231,6 +251,7 @@ async def run(options: RunOptions, say: Say) -> Summary:
         say("judging: disks")
         await asyncio.to_thread(replicas.look_at_disks, cluster, seen, needed)
     finally:
+        await team.close()
         if cluster.session is not None:
             await cluster.session.close()
         await cluster.close()
@@ -239,6 +260,11 @@ async def run(options: RunOptions, say: Say) -> Summary:
     _count_repeats(summary, recorder)
     _judge_refusals(summary, recorder, tally.outages, options.folder / "outages.jsonl")
     _judge(summary, options, recorder, seen, unsettled, families)
+    if team.users:
+        violations = team.judge(seen.chains.get(TEAM_REPOSITORY, []), tally.outages)
+        summary.team_reports = team.counts
+        summary.team_violations = len(violations)
+        summary.bad += violations[:20]
     if options.placement:
         _judge_renames(summary, cluster, recorder)
     if grants:
@@ -283,6 +309,7 @@ async def _storm(
     kinds: Sequence[Any],
     repositories: Repositories,
     renames: Renames,
+    team: Team,
     grants: Grants | None,
     ledgers: Sequence[Ledger],
     recorder: Recorder,
@@ -314,6 +341,8 @@ async def _storm(
                 group.create_task(person.live(enough, options.pace))
             for user in users:
                 group.create_task(user.live(enough, options.pace))
+            for teammate in team.users:
+                group.create_task(team.live(teammate, enough, options.pace))
             if options.placement:
                 group.create_task(renames.live(enough, options.pace, renamers_git))
             if grants:

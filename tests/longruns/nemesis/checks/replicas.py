@@ -119,6 +119,9 @@ async def _replica(cluster: FaultyCluster, number: int, name: str) -> Replica | 
     if status != 200:
         return None
     _, table = await cluster.answered(number, f"/repos/{name}/refs?limit=1000", **LOCAL)
+    while table["next"]:
+        _, page = await cluster.answered(number, f"/repos/{name}/refs?limit=1000&cursor={table['next']}", **LOCAL)
+        table = page | {"refs": table["refs"] + page["refs"]}
     found: list[dict[str, Any]] = []
     while True:
         status, page = await cluster.answered(number, f"/repos/{name}/history?since={len(found)}&limit=200", **LOCAL)
