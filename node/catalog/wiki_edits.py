@@ -63,14 +63,14 @@ def why_reserved(access: AccessState, writer: Who, name: RepositoryName) -> str:
     """Returns why a group's writer may not create a repository that would be paired with another's, or an empty string."""
     wiki = wiki_of(access, name.key)
     if wiki and not is_admin(access, writer, wiki):
-        return f"{wiki} would become the wiki of {name}"
+        return f"the repository {wiki} would become the wiki of {name}"
     if not name.key.endswith(WIKI_SUFFIX):
         return ""
     repository = RepositoryName(name.owner, name.name[: -len(WIKI_SUFFIX)])
     live = next(filter(access.lists.holder, access.spellings(repository.key)), None)
     # A deleted or renamed repository may get its name back.
     is_own = is_admin(access, writer, RepoId(live)) if live else naming.is_free_for(access, repository, writer.holder)
-    return "" if is_own else f"{name} would become the wiki of {repository}"
+    return "" if is_own else f"the repository {name} would become the wiki of {repository}"
 
 
 def adopted(access: AccessState, name: RepositoryName) -> tuple[str, ...]:
