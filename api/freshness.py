@@ -9,12 +9,14 @@ that the node did not give.
 
 import math
 import re
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 
 from api.problems import problem
 from node.config import CONSISTENCIES, Config, check_consistency
+from node.ports.errors import ReadUnavailable
 from node.protocol.model.ids import Position
+from node.service.access.authorizer import Access
 from node.service.read.reads import Bounded, Consistency, ReadConsistency
 from node.service.routing import current
 
@@ -43,6 +45,15 @@ class Freshness:
 def freshness_of(consistency: Sequence[str], min_version: Sequence[str], config: Config) -> Freshness:
     """Parses the consistency and minimum-version headers. Raises a ``Problem`` (400) that lists the allowed values."""
     return Freshness(_consistency(consistency, config), _version(min_version))
+
+
+async def refresh_records(access: Access, headers: Mapping[str, str]) -> None:
+    """Refreshes the access records before they are shown. Without a majority, the node's own records are still useful, so this
+    raises ``ReadUnavailable`` only if the request itself asks for a linearizable read."""
+    is_fresh = await access.try_refresh()
+    asked = headers.get(CONSISTENCY_HEADER, "").strip().lower()
+    if asked == Consistency.LINEARIZABLE.value and not is_fresh:
+        raise ReadUnavailable("this node cannot confirm the access records without a majority: try again, or ask another node")
 
 
 def _consistency(given: Sequence[str], config: Config) -> ReadConsistency:

@@ -45,7 +45,8 @@ async def batch(call: Call) -> None:
     await call.admit(RIGHTS[asked.operation], asked.operation, read=True)
     if asked.transfers and "basic" not in asked.transfers:
         raise problem("invalid-request", "only the basic transfer adapter is supported")
-    register, files = await call.register(), [LargeFile(Digest(each.oid), each.size) for each in asked.objects]
+    register = await (call.newest_register() if asked.operation == "upload" else call.register())
+    files = [LargeFile(Digest(each.oid), each.size) for each in asked.objects]
     link = action(
         call.service.access, call.by, call.name, asked.operation, base_url(call.config, call.scope), *shown(call.scope)
     )

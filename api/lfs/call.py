@@ -1,6 +1,6 @@
 """One git-lfs request: its caller, its repository, its JSON body, and its response."""
 
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from http import HTTPStatus
 from typing import TypeVar
 
@@ -22,6 +22,7 @@ from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.reasons import Reason
 from node.protocol.model.register import Register
+from node.service.read.reads import Consistency
 
 MEDIA_TYPE = b"application/vnd.git-lfs+json"
 JSON_BYTES_MAX = 256 * 1024
@@ -51,6 +52,11 @@ class Call:
 
     async def register(self) -> Register:
         return await reads.read(self.service, self.exchange, self.name, reads.freshness(self.exchange))
+
+    async def newest_register(self) -> Register:
+        """Reads for a write, which ignores a weaker consistency. An old copy may list a file that is gone, or lack a lock."""
+        fresh = replace(reads.freshness(self.exchange), consistency=Consistency.LINEARIZABLE)
+        return await reads.read(self.service, self.exchange, self.name, fresh)
 
     async def json(self, shape: type[T]) -> T:
         """Decodes the body. The LFS media type is required, so that a cross-site HTML form cannot abuse a saved password."""

@@ -42,7 +42,7 @@ class _Page(msgspec.Struct, frozen=True):
 async def lock(call: Call) -> None:
     await call.admit(Right.WRITE)
     path = (await call.json(_LockRequest)).path
-    await call.register()
+    await call.newest_register()
     outcome, found = await call.service.locks.lock(call.name, path, by=call.by)
     if outcome.kind is OutcomeKind.REJECTED and found is not None:
         message = f"{call.service.locks.holder_of(found)} has locked it"
@@ -55,7 +55,7 @@ async def lock(call: Call) -> None:
 async def unlock(call: Call, number: str) -> None:
     await call.admit(Right.WRITE)
     force = (await call.json(_Unlock)).force
-    found = next((each for each in (await call.register()).locks.values() if each.id == number), None)
+    found = next((each for each in (await call.newest_register()).locks.values() if each.id == number), None)
     if found is None:
         raise lfs_problem("lock-absent")
     outcome = await call.service.locks.unlock(call.name, found, by=call.by, force=force)
@@ -80,7 +80,7 @@ async def verify(call: Call) -> None:
     """Lists the caller's and other users' locks before a push. A 404 or 501 makes git-lfs disable this check in the clone."""
     who = await call.admit(Right.WRITE)
     asked = await call.json(_Page)
-    locks, following = _page((await call.register()).locks.values(), asked)
+    locks, following = _page((await call.newest_register()).locks.values(), asked)
     is_ours = partial(owns_lock, call.service.access.state, who)
     ours, theirs = ([_shown(call, each) for each in locks if is_ours(each.holder) is own] for own in (True, False))
     await call.answer({"ours": ours, "theirs": theirs, **following})

@@ -11,6 +11,7 @@ from fastapi import Header, Query, Request, Response
 
 from api.access_log import visible_changes
 from api.authorization import by, is_admin, visitor
+from api.freshness import refresh_records
 from api.problems import problem
 from api.rest.access_pages import ENTRIES_MAX, records_page
 from api.rest.answers import TaggedRoute, answer, at, link_next, time_text
@@ -175,7 +176,7 @@ class AccessRoutes:
     ) -> Response:
         """List the access records that the caller may edit."""
         access, after = self._service.access, read_cursor(cursor)
-        await access.try_refresh()  # refresh if possible; without a majority, local records are still useful
+        await refresh_records(access, request.headers)
         who = await visitor(access, by(request))
         if name and "/" in name:  # an owner's former name has a record of its own, which says so
             name = await self._service.edits.present_name(by(request), check_name(name))
@@ -219,7 +220,7 @@ class AccessRoutes:
         """List who has access to a repository, and where each permission comes from."""
         register = await self._service.reads.require_exists(name, Consistency.LINEARIZABLE)
         access = self._service.access
-        await access.try_refresh()
+        await refresh_records(access, request.headers)
         state, following = access.state, None
         if account is not None:
             account = state.present_owner(account)

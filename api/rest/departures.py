@@ -7,6 +7,7 @@ import msgspec
 from fastapi import Path, Query, Request, Response
 
 from api.authorization import by
+from api.freshness import refresh_records
 from api.rest.access import shown_changes
 from api.rest.answers import TaggedRoute, answer, link_next
 from api.rest.bodies import read_json
@@ -70,6 +71,7 @@ class DepartureRoutes:
     ) -> Response:
         """List what stops, survives or becomes unusable if an account or a group is disabled or removed. Changes nothing."""
         departure = Departure(check_owner(owner), action == "remove", revoke, hand_over and check_owner(hand_over))
+        await refresh_records(self._service.access, request.headers)
         shown = _shown(owner, await self._service.departures.page(by(request), departure, read_cursor(cursor), limit))
         choices = {"action": action, "revoke": "true" if revoke else None, "hand_over": hand_over or None}
         return answer(

@@ -100,11 +100,11 @@ async def _open(req: PageRequest, right: Right) -> None:
     await require_visible(req, name)
     await require_local(name.key, read=right <= Right.READ and req.request.method != "POST")
     wanted = freshness_of((), (), req.config).consistency
+    if wanted is Consistency.LOCAL or req.request.method == "POST":  # a form may find that it has nothing to do
+        wanted = Consistency.LINEARIZABLE
     try:
         async with asyncio.timeout(MAJORITY_S):
-            register = await req.service.reads.read(
-                name, Consistency.LINEARIZABLE if wanted is Consistency.LOCAL else wanted, client=req.client
-            )
+            register = await req.service.reads.read(name, wanted, client=req.client)
     except (ReadUnavailable, TimeoutError):
         register, req.old = await req.service.reads.read(name, Consistency.LOCAL), True
     await require_visible(req, name)

@@ -116,7 +116,7 @@ def _following_wiki(req: PageRequest) -> str:
 
 async def _rename(req: PageRequest, fields: Fields) -> None:
     old, new = req.name, RepositoryName.new(fields.get("name", "").strip())
-    if str(old) == str(new):
+    if str(old) == str(new) and not req.old:
         return
     message = "The old name keeps working until it is used again."
     if new.owner_id != old.owner_id:

@@ -45,6 +45,7 @@ _WITHOUT_EFFECT = tuple(f"/problems/{slug}" for slug in ("quorum-not-reached", "
 """Another 503 may hide a write whose outcome is unknown."""
 
 LOCAL = {"X-Gitquorum-Consistency": "local"}
+LINEARIZABLE = {"X-Gitquorum-Consistency": "linearizable"}
 
 WHERE_TOKENS_ARE = "(sign in with: gitquorum login URL, or set GITQUORUM_TOKEN)"
 
@@ -74,6 +75,23 @@ def acting_with(wallet: Secrets) -> Iterator[None]:
         yield
     finally:
         _wallet.pop()
+
+
+_default_headers: list[Mapping[str, str]] = [{}]
+"""A stack of headers. Requests of all threads send the top ones, unless they have their own values."""
+
+
+@contextmanager
+def linearizable_reads() -> Iterator[None]:
+    """Decorates a command that decides from its reads what to write, or that nothing is left to do.
+
+    A majority must confirm those reads, whatever the node's default is. Writes carry the header too, so that they go to
+    the repository that was read, and never to its outpost."""
+    _default_headers.append(LINEARIZABLE)
+    try:
+        yield
+    finally:
+        _default_headers.pop()
 
 
 def authorization(url: str, *, own: bool = False) -> dict[str, str]:
@@ -228,6 +246,7 @@ class Connection:
     ) -> Iterator["Response"]:
         """Yields the unread response, or raises ``NodeSilent``. The connection stays open if the whole body is read."""
         http, reusable = self._http, False
+        headers = {**_default_headers[-1], **headers}
         try:
             with _network_errors(self._url, sent=False):
                 if http.sock is None or _closed_by_peer(http.sock):

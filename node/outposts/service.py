@@ -11,9 +11,10 @@ from node.access.records import SYSTEM, RecordRefused
 from node.access.rules import CLUSTER, Credential, Right
 from node.access.state import AccessState
 from node.catalog import outpost_edits as outposts
-from node.catalog.repositories import Listing, Lists, Outpost, Writes, requested_name
+from node.catalog.repositories import Listing, Outpost, Writes, requested_name
 from node.catalog.repository_edits import Tags
 from node.outposts.scheduler import Scheduler
+from node.peers.catalog import live_listing
 from node.ports.errors import RepositoryAbsent
 from node.ports.system import Entropy
 from node.protocol.model.ids import RepoId
@@ -69,7 +70,7 @@ class OutpostService:
         catalog, admit = self._catalog, partial(self._access.require, by, Right.ADMIN, name)
 
         def edit(access: AccessState) -> Tags:
-            before = _live(access.lists, name).outpost_in(region)
+            before = live_listing(access.lists, name).outpost_in(region)
             if before is not None and before.state == "removing":
                 raise RecordRefused(f"the outpost in {region} is being removed; try again when the removal has finished")
             outpost = before or Outpost(region, outposts.id_for(name.key, region, self._entropy.txn_id()))
@@ -81,6 +82,7 @@ class OutpostService:
             return outposts.added(access.lists, name.key, outpost, Listing(catalog.place(outpost.id, region).nodes))
 
         actor = (await admit()).name
+        await catalog.refresh()  # the region may be new, or the home may have moved
         self._cluster.nodes.check_region(region)
         if name.owner_id == SYSTEM:
             raise RecordRefused(f"repositories below {SYSTEM}/ cannot have outposts")
@@ -99,12 +101,14 @@ class OutpostService:
 
         def edit(access: AccessState) -> Tags:
             by_id = access.lists.outpost(name.key) if accept_loss else None
-            if (outpost := by_id or _live(access.lists, name).outpost_in(region)) is None or outpost.region != region:
+            if (outpost := by_id or live_listing(access.lists, name).outpost_in(region)) is None or outpost.region != region:
                 raise RecordRefused(f"{requested_name(name)} has no outpost in {region[:40]!r}")
             if accept_loss:
                 return outposts.abandoned(access.lists, access.lists.home_id(name.key), outpost)
             return outposts.changed(access.lists, name.key, replace(outpost, state="removing"))
 
+        if not self._catalog.enabled:
+            await self._catalog.refresh()
         if not self._catalog.enabled:
             raise RecordRefused(f"{requested_name(name)} has no outposts")
         await self._transitions.change((await admit()).name, edit, admit)
@@ -128,10 +132,3 @@ class OutpostService:
         home = lists.home_id(outpost.id)
         in_use = outpost.region == self._cluster.nodes.region and self._cluster.outposts.in_use(home, outpost)
         return OutpostState(lists.name_of(home), outpost, report, oldest_s, in_use, failing_s)
-
-
-def _live(lists: Lists, name: RepositoryName) -> Listing:
-    listing = lists.get(name.key)
-    if listing is None or listing.state != "live" or lists.id_now(name) != name.key:
-        raise RepositoryAbsent(f"repository {requested_name(name)} does not exist")
-    return listing

@@ -13,7 +13,7 @@ from typing import Protocol
 
 from node.access.records import ACCESS_REPOSITORY
 from node.catalog.index import Index, Kind, changes_between
-from node.catalog.repositories import Listing, Lists, Resolved, key_of
+from node.catalog.repositories import Listing, Lists, Resolved, key_of, requested_name
 from node.common.bounded_dict import BoundedDict
 from node.peers.nodes import Nodes
 from node.ports.errors import ReadUnavailable, RepositoryAbsent
@@ -215,7 +215,7 @@ class Catalog:
                     f"this node cannot confirm the name {asked} with the other nodes; try again, or ask another node"
                 )
             if self.lists.id_now(name) != repository:
-                raise ReadUnavailable(f"the name {asked} now belongs to another repository; try again")
+                raise _reassigned(asked)
         if not self.lists.is_live(repository):
             raise RepositoryAbsent(f"repository {asked} does not exist")
         # An outpost must stop accepting pushes before it can be erased (H11).
@@ -245,3 +245,24 @@ class Catalog:
         if changed or replaced:
             for subscriber in self._subscribers:
                 subscriber(changed)
+
+
+def live_listing(lists: Lists, name: RepositoryName) -> Listing:
+    """Returns the entry of the repository that a write names. ``name`` may have been resolved with an outdated list.
+
+    Raises:
+        RepositoryAbsent: no repository has the name.
+        ReadUnavailable: another repository has it.
+    """
+    asked = requested_name(name)
+    repository = lists.id_now(name) if isinstance(name, Resolved) else name.key
+    listing = lists.get(repository)
+    if listing is None or listing.state != "live":
+        raise RepositoryAbsent(f"repository {asked} does not exist")
+    if repository != name.key:
+        raise _reassigned(asked)
+    return listing
+
+
+def _reassigned(asked: RepositoryName) -> ReadUnavailable:
+    return ReadUnavailable(f"the name {asked} now belongs to another repository; try again")

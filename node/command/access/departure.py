@@ -13,7 +13,7 @@ from node.access.departure.effects import HEADINGS
 from node.answers.access import SettingChange, WhoAmI
 from node.answers.departures import DeparturePage, Effect
 from node.command.access.records import Patch, applied, check_kind, made_by, owned_by, owner_name
-from node.command.client import NodeSilent, get
+from node.command.client import NodeSilent, get, linearizable_reads
 from node.command.options import Confirm, From, NodeUrl, Question, always_ask
 from node.command.output import CommandError, Exit, Output, Progress
 from node.command.writes import settled, write
@@ -98,6 +98,7 @@ def remove_group(url: NodeUrl, name: GroupName, output: Output, choices: Chosen,
     _remove(_Departure(url, owner_name(name), "group", "remove", choices, output), confirm)
 
 
+@linearizable_reads()
 def _remove(leaving: "_Departure", confirm: Question) -> None:
     """With ``--dry-run``, ``--revoke`` or ``--hand-over``, the name may have been removed already."""
     url, name, kind, choices = leaving.url, leaving.name, leaving.kind, leaving.choices

@@ -11,7 +11,7 @@ from node.access.edit import CHANGED_MAX, ENTRIES_MAX
 from node.access.records import RECORD_BYTES_MAX
 from node.answers.access import AccessChanged, AccessPage, RepositoryAccess, WhoAmI
 from node.answers.records import ShownJob, ShownKey, ShownRecord, ShownToken
-from node.command.client import NodeSilent, get
+from node.command.client import NodeSilent, get, linearizable_reads
 from node.command.output import CommandError, Exit, Output
 from node.command.repo.repositories import each_listed, parsed_name, repository_name
 from node.command.writes import Outdated, redone, settled, write
@@ -218,6 +218,7 @@ def change(url: str, patch: Mapping[str, Any], failed: str, *, check_with: str, 
     return bool(applied(url, patch, failed, check_with=check_with, wikis=wikis, basis=basis).get("changed"))
 
 
+@linearizable_reads()
 def change_record(
     url: str,
     name: str,

@@ -18,7 +18,7 @@ from node.answers.access import TokenMade, WhoAmI
 from node.answers.records import ShownToken
 from node.command.access.last_use import described, last_uses
 from node.command.access.records import change, made_by, owner_name, portions, record, records, repository_key
-from node.command.client import NodeSilent, authorization, request
+from node.command.client import NodeSilent, authorization, linearizable_reads, request
 from node.command.credential_store import CredentialStore
 from node.command.local.home import Home
 from node.command.options import At, Confirm, From, NodeUrl, Question, always_ask, url_of
@@ -243,6 +243,7 @@ def _caller(url: str) -> WhoAmI | None:
     return None
 
 
+@linearizable_reads()
 def revoke_everybodys(url: str, output: Output, confirm: Question) -> None:
     """Revokes the tokens of all accounts and repositories. The caller's tokens are revoked last, as this command uses them."""
     who = request(url, "GET", "/whoami").require("nothing was done", WhoAmI)

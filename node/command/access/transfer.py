@@ -25,7 +25,7 @@ from node.answers.access import SettingChange, WhoAmI
 from node.answers.records import ShownRecord
 from node.command.access.records import Patch, applied, portions, records, renames_in
 from node.command.access.renames import in_present_names, renames_missing_from
-from node.command.client import get
+from node.command.client import get, linearizable_reads
 from node.command.options import Apply, NodeUrl
 from node.command.output import CommandError, Exit, Output, table
 from node.command.repo.repositories import each_listed, present_name
@@ -57,6 +57,7 @@ def export(url: NodeUrl) -> None:
     Output(as_json=True).result(found)
 
 
+@linearizable_reads()
 def import_(
     url: NodeUrl,
     file: Annotated[Path, typer.Argument(help="As printed by: gitquorum access export", metavar="FILE")],

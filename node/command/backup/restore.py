@@ -23,6 +23,7 @@ from node.command.backup.rebuild import Rebuild, is_system
 from node.command.backup.report import Order, Report
 from node.command.backup.rights import Rights
 from node.command.backup.source import Source
+from node.command.client import linearizable_reads
 from node.command.cluster import selfcheck
 from node.command.options import BackupFolder, NodeUrl
 from node.command.output import CommandError, Exit, Output
@@ -31,6 +32,7 @@ from node.command.repo.repositories import repository_name
 from node.protocol.model.ids import RepoId
 
 
+@linearizable_reads()
 def restore(
     url: NodeUrl,
     path: BackupFolder,

@@ -12,7 +12,7 @@ import typer
 
 from node.answers.access import AccessPage
 from node.command.access.records import owner_name
-from node.command.client import get
+from node.command.client import get, linearizable_reads
 from node.command.local.home import Home
 from node.command.local.reset import data_dir_of
 from node.command.machine_node import MachineNode, as_owner_of, choose_home
@@ -42,6 +42,7 @@ def _with_files(context: typer.Context) -> Home:
     return home
 
 
+@linearizable_reads()
 def rescue(
     home: Annotated[Home, From(_with_files)],
     url: NodeUrl,

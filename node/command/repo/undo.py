@@ -10,7 +10,7 @@ from urllib.parse import urlencode
 import typer
 
 from node.answers.undo import RefChange, Reflog, RefRestored
-from node.command.client import get
+from node.command.client import get, linearizable_reads
 from node.command.options import Confirm, NodeUrl, RepoName
 from node.command.output import CommandError, Exit, Output, table
 from node.command.repo.repositories import path_of, repository_name
@@ -37,6 +37,7 @@ def reflog(
     return entries
 
 
+@linearizable_reads()
 def restore_ref(
     url: NodeUrl,
     name: RepoName,

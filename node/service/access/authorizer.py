@@ -427,6 +427,11 @@ class Access:
         """Refreshes the records from a majority, with a new query. Returns whether it succeeded."""
         return self.open or await self._confirm()
 
+    async def require_fresh(self) -> None:
+        """Like ``try_refresh``, for a write. Even "not found" or "unchanged" needs this. Raises ``ReadUnavailable``."""
+        if not await self.try_refresh():
+            raise ReadUnavailable("access rights cannot be changed without a majority")
+
     async def probe(self) -> bool:
         """Like ``try_refresh``, for a caller that must answer promptly even if the voters are slow."""
         return self.open or await self._confirm(QUERY_TIMEOUT_S)

@@ -329,8 +329,7 @@ class AccessEdits:
             exists, deleted_at = await self.last_deletion(name)
             if exists or not deleted_at:
                 return deleted_at
-            if not await self._access.try_refresh():
-                raise ReadUnavailable("access rights cannot be changed without a majority")
+            await self._access.require_fresh()
             old = self._access.refs
             hooks = hook_edits.retired(self._access.state, Deleted(name.key, deleted_at, self._access.time.best_ms))
             if tag_of(name.key) not in old and not hooks:
@@ -375,8 +374,7 @@ class AccessEdits:
 
     async def _change_now(self, by: Credential, needed: Needed, wished: Wished, dry_run: bool) -> Outcome | None:
         for _ in range(TRIES):
-            if not await self._access.try_refresh():
-                raise ReadUnavailable("access rights cannot be changed without a majority")
+            await self._access.require_fresh()
             old = self._access.refs
             changed = wished(self._access.state, who := self._judge_all(by, needed))
             if not changed:

@@ -229,11 +229,13 @@ class HookService:
     async def _find(self, by: Credential, name: str) -> tuple[Who, HookName, Hook]:
         """Returns the caller, and the part of the hook that it may see."""
         record = hook_name(name)
-        await self._access.try_refresh()
+        is_fresh = await self._access.try_refresh()
         who = await self._access.require(by, Right.ADMIN, SELF)
         access = self._access.state
         if (hook := access.hook(record)) and (shown := hook_listing.visible(access, who, record, hook)):
             return who, record, shown
+        if not is_fresh:
+            raise ReadUnavailable("this node cannot look up the hook without a majority: try again, or ask another node")
         if hook is None and access.unreadable:
             raise ReadUnavailable("this node cannot read every access record: try again, or ask another node")
         raise HookAbsent(name)

@@ -89,7 +89,8 @@ class Departures:
     async def page(self, by: Credential, departure: Departure, cursor: str, limit: int) -> EffectPage:
         """Returns about ``limit`` effects, and the changes that ``settle`` would make for them. The first page also has the
         disabling or the removal itself. Raises ``AccessRefused``, ``RecordRefused`` and ``NodeError``."""
-        survey = await self._survey(by, departure)
+        await self._admit(by)
+        survey = self._survey(departure)
         page, access, changes = await self._page(survey, cursor, limit), survey.access, list[SettingChange]()
         own = [] if cursor else [(departure.name, None if departure.removing else {"disabled": True})]
         for name, fields in (*own, *_remedies(departure, page.effects, in_trash=False).items()):
@@ -102,7 +103,9 @@ class Departures:
     async def settle(self, by: Credential, departure: Departure, cursor: str) -> EffectPage:
         """Applies the departure's remedies to one page, and returns the effects that had one. It neither disables nor removes.
         After an error, some remedies may have been applied, and the call can be repeated."""
-        survey = await self._survey(by, departure)
+        await self._access.require(by, Right.ADMIN)
+        await self._access.require_fresh()
+        survey = self._survey(departure)
         page = await self._page(survey, cursor, SETTLED_MAX)
         changes = await write_in_steps(self._edits, by, _remedies(departure, page.effects, in_trash=False), survey.access)
         admit = partial(self._access.require, by, Right.ADMIN)
@@ -144,8 +147,7 @@ class Departures:
         await self._access.require(by, Right.ADMIN)
         await self._access.try_refresh()  # refresh if possible; without a majority, local records are still useful
 
-    async def _survey(self, by: Credential, departure: Departure) -> Survey:
-        await self._admit(by)
+    def _survey(self, departure: Departure) -> Survey:
         access, name, successor = self._access.state, departure.name, departure.successor
         record = access.record(name)
         if isinstance(record, Removed) and record.renamed_to:

@@ -5,6 +5,7 @@ from typing import Annotated, Any
 
 import typer
 
+from node.command.client import linearizable_reads
 from node.command.options import ClientUrl, NodeUrl
 from node.command.output import CommandError, Exit, Output
 from node.command.repo.importing.hosts.owner import import_all
@@ -17,6 +18,7 @@ NOT_COPIED = ["releases", "topics", "wiki", "issues", "pull_requests"]
 """What the import of a single URL leaves at a host."""
 
 
+@linearizable_reads()
 def import_(
     url: NodeUrl,
     source: Annotated[str, typer.Argument(help="URL or folder, as for git clone. With --all, an owner's URL.", metavar="URL")],
