@@ -7,6 +7,7 @@ for updates whose compare-and-swap failed, and has no quarantine.
 import asyncio
 from collections.abc import AsyncIterator, Mapping, Sequence
 from contextlib import aclosing, suppress
+from dataclasses import replace
 from http import HTTPStatus
 from time import monotonic
 
@@ -93,7 +94,7 @@ async def answer_repeat(
         with suppress(*FAILURES):
             async with aclosing(exchange.body.pieces(bytes_max, "the pack")) as pieces:
                 request, _ = await read_commands(pieces, config.push_commands_bytes_max, share)
-            outcome = await service.writes.repeats.committed(_arrival(exchange, name, by, request, request.commands))
+            outcome = await service.writes.repeats.committed(_arrival(exchange, name, by, request))
         if outcome is not None:
             band = SideBand(exchange, enabled=request.side_band, quiet=request.quiet)
             await _answer(exchange, name, request, band, outcome, {})
@@ -187,21 +188,23 @@ async def _push(
     instead. For stock git they are always returned, because stock git hides the text of an HTTP error."""
     commands: Sequence[Command] = request.commands
     written_as: Mapping[str, str | None] = {}
+    repeats = service.writes.repeats
+    arrival = _arrival(exchange, name, by, request)
     try:
         if request.refusal:
             return LimitExceeded(request.refusal), {}
         if any(map(needs_translation, commands)):
             try:
-                register = await service.reads.read(name, Consistency.LINEARIZABLE, client=exchange.client)
+                async with repeats.receiving(arrival):
+                    register = await service.reads.read(name, Consistency.LINEARIZABLE, client=exchange.client)
+                    commands, written_as = await asyncio.to_thread(translate, commands, register.refs)
             except NodeError as error:
                 if not exchange.may_be_repeat:
                     raise
-                arrival = _arrival(exchange, name, by, request, commands)
-                return await service.writes.repeats.after_error(arrival, error), {}
-            commands, written_as = await asyncio.to_thread(translate, commands, register.refs)
+                return await repeats.after_error(arrival, error), {}
             if not commands:
                 return _NOTHING_TO_WRITE, written_as
-        arrival = _arrival(exchange, name, by, request, commands)
+            arrival = replace(arrival, commands=commands)
         push = PushRequest(
             name,
             commands,
@@ -233,13 +236,11 @@ async def _push(
     return outcome, written_as
 
 
-def _arrival(
-    exchange: GitExchange, name: RepositoryName, by: Credential, request: CommandList, commands: Sequence[Command]
-) -> Arrival:
-    """``commands`` are the request's commands after their translation, which depends on the refs. So the key omits them."""
+def _arrival(exchange: GitExchange, name: RepositoryName, by: Credential, request: CommandList) -> Arrival:
+    """The key covers the commands before their translation, which depends on the refs."""
     client = digest_of_client(by)
     key = key_of(client, request.commands, (*sorted(request.capabilities), b"", *request.options))
-    return Arrival(name, commands, client, key, exchange.resends)
+    return Arrival(name, request.commands, client, key, exchange.resends)
 
 
 def _missing(commands: Sequence[Command], written_as: Mapping[str, str | None]) -> str:

@@ -14,13 +14,22 @@ transit when git ends cannot be found. It meets the same checks when it arrives.
 
 import asyncio
 import json
-from collections.abc import Awaitable, Callable, Iterable, Sequence
-from contextlib import suppress
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Sequence
+from contextlib import asynccontextmanager, suppress
 from dataclasses import replace
 
-from node.access.rules import Credential
+from node.access.rules import Credential, Ruling
 from node.catalog.repositories import Listing, has_other_end, requested_name
-from node.ports.errors import Busy, NodeError, ReadUnavailable, RepositoryAbsent, StorageError, TransportError
+from node.ports.errors import (
+    AccessRefused,
+    Busy,
+    NodeError,
+    PreReceiveFailed,
+    ReadUnavailable,
+    RepositoryAbsent,
+    StorageError,
+    TransportError,
+)
 from node.ports.journal import Journal
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.features import Feature
@@ -105,10 +114,9 @@ class Repeats:
         """Calls ``push`` unless that could write a push twice, and returns an outcome that is true of all copies.
         Raises what ``push`` raises if no copy has written anything."""
         try:
-            replica = await self._replicas.get(arrival.name.key)
-            outcome = await self._without_writing(arrival, replica)
-            if outcome is None:
-                with replica.receiving(arrival.key):
+            async with self.receiving(arrival) as replica:
+                outcome = await self._without_writing(arrival, replica)
+                if outcome is None:
                     outcome = await push()
         except NodeError as error:
             return await self.after_error(arrival, error)
@@ -122,6 +130,13 @@ class Repeats:
         # An earlier copy may also have written the refs that this copy was refused.
         advice = "an earlier copy of this push may commit even if this transaction is aborted, so fetch to see the refs"
         return replace(outcome, reason=f"{outcome.reason}; {advice}", rejections=())
+
+    @asynccontextmanager
+    async def receiving(self, arrival: Arrival) -> AsyncIterator[ReplicaHost]:
+        """Reports this copy as pending. It must surround every wait after which the copy may still be written (D4)."""
+        replica = await self._replicas.get(arrival.name.key)
+        with replica.receiving(arrival.key):
+            yield replica
 
     async def after_error(self, arrival: Arrival, error: NodeError) -> Outcome:
         """Raises the error that stopped this copy if no copy has written anything. Otherwise returns the push's outcome."""
@@ -290,7 +305,9 @@ def _is_transient(failure: Failure) -> bool:
     """Whether the failure belongs to one node or one moment, so that another copy need not meet it."""
     if isinstance(failure, Outcome):
         return failure.kind is OutcomeKind.ABORTED
-    return isinstance(failure, Busy | StorageError | ReadUnavailable)
+    if isinstance(failure, AccessRefused):
+        return failure.decision.answer is Ruling.UNKNOWN
+    return isinstance(failure, Busy | StorageError | ReadUnavailable | PreReceiveFailed)
 
 
 def _is_premature(arrival: Arrival, failure: Failure, register: Register) -> bool:
@@ -349,7 +366,9 @@ def _facts(identical: IdenticalPushes, register: Register) -> str:
 def _unknown(known: str, failure: Failure | None = None) -> Outcome:
     """Builds an unknown outcome. It keeps this copy's transaction, which the log and the trace name."""
     txn = failure.txn if isinstance(failure, Outcome) else TxnId("")
-    reason = f"git may have sent this push twice; this copy {_effect(failure)}, but {known}; fetch, or push again"
+    may_succeed_later = failure is None or _is_transient(failure)
+    advice = "fetch, or push again" if may_succeed_later else "fetch to see the refs"
+    reason = f"git may have sent this push twice; this copy {_effect(failure)}, but {known}; {advice}"
     return Outcome(OutcomeKind.UNKNOWN, txn, reason=reason, sent=False)
 
 

@@ -353,10 +353,21 @@ async def test_with_an_outpost_only_a_refusal_by_a_rule_is_certain():
         name = Resolved(NAME.owner, NAME.name, NAME.key, NAME, has_outposts=True)
         stale = await cluster.git_push(B, Command(MAIN, oid(5), oid(6)), name=name)
         assert stale.kind is UNKNOWN
-        busy = await cluster.git_push(B, ADVANCE, name=name, before=partial(fail, Busy("too many pushes")))
-        assert busy.kind is UNKNOWN
-        with pytest.raises(PreReceiveFailed):
-            await cluster.git_push(B, ADVANCE, name=name, before=partial(fail, PreReceiveFailed("declined")))
+        for error in (Busy("too many pushes"), PreReceiveFailed("the hook timed out")):
+            outcome = await cluster.git_push(B, ADVANCE, name=name, before=partial(fail, error))
+            assert outcome.kind is UNKNOWN
+        invalid = await cluster.git_push(B, Command("refs/stash", oid(0), oid(7)), name=name)
+        assert invalid.kind is REJECTED
+
+
+@simulated
+async def test_a_copy_is_pending_while_its_node_searches_history(monkeypatch):
+    async with Cluster() as cluster:
+        monkeypatch.setattr(cluster[A].journal, "find_key", lambda *_, **__: asyncio.sleep(1))
+        first = asyncio.create_task(cluster.git_push(A, ADVANCE))
+        await asyncio.sleep(0.1)
+        repeat = await cluster.send(B, ADVANCE, before=partial(fail, Busy("too many pushes")))
+        assert same(repeat, await first)
 
 
 @pytest.mark.parametrize("way", ["renamed", "created"])
