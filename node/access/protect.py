@@ -170,7 +170,8 @@ class _Rules:
             ref, hidden = update.ref, self._hidden(update)
             why = push(ref)
             for each in hidden:
-                if not why and (barred := push(each) or (self._force(each) if each.startswith("refs/tags/") else "")):
+                barred = push(each) or self._refuses_hiding(ref, each)
+                if barred and not why:
                     why = f"its name would hide {each}, which is {barred}"
             if not why and update.old != ZERO_OID:
                 rewound = self._force(ref) or (self._undeletable(ref) if update.deletes else self._strict(ref))
@@ -184,6 +185,13 @@ class _Rules:
                 for matches, contexts in self._required:
                     if contexts and any(map(matches, (ref, *hidden))):
                         found.statuses[ref] = (*found.statuses.get(ref, ()), *contexts)
+
+    def _refuses_hiding(self, ref: RefName, hidden: RefName) -> str:
+        """Hiding a tag replaces it, and a name such as ``origin/main`` can rewind a branch in every clone. Both need the right
+        to force."""
+        if hidden == tracked_as(ref, self._head):
+            return self._force(hidden) or self._strict(hidden)
+        return self._force(hidden) if hidden.startswith("refs/tags/") else ""
 
     def _undeletable(self, ref: RefName) -> str:
         return "" if ref.startswith(TEMPORARY_PREFIXES) else self._kept(ref)

@@ -134,24 +134,24 @@ def _may_update(model, caller, request):
 
 
 def _may_hide(model, caller, request):
-    """Writing a name of a branch counts as a push to that branch, except for those who could lift the rule."""
+    """Writing a name of a branch counts as a force push to that branch, except for those who could lift the rule."""
     branch = HIDDEN_BRANCHES.get(request.ref)
     if branch is None or request.commit is None:
         return True
     if caller.refs and not any(matches(pattern, branch) for pattern in caller.refs):
         return False
     return all(
-        rank_of(model, caller, record) >= ADMIN or _satisfies(model, caller, request, rule)
+        rank_of(model, caller, record) >= ADMIN or _satisfies(model, caller, request, rule, hides=True)
         for record, pattern, rule in rules_of(model, request.repository)
         if matches(pattern, branch)
     )
 
 
-def _satisfies(model, caller, request, rule):
+def _satisfies(model, caller, request, rule, *, hides=False):
     def is_among(names):
         return is_listed(model, caller, request.repository, names)
 
-    rewinds = kind_of(model, request) != "push"
+    rewinds = hides or kind_of(model, request) != "push"
     if not is_among(rule.push) or (rewinds and not is_among(rule.force)):
         return False
     if not rule.statuses or is_among(rule.bypass):
