@@ -291,6 +291,9 @@ class RepositoryRoutes:
     async def sweep(self, request: Request, name: Name) -> Response:
         """Start removing unreachable objects. Pushes continue meanwhile. ``GET`` on this path shows whether it has finished."""
         asked = await read_json(request, SweepRepository, self._config)
+        refusal = self._service.sweeps.refuses_keeping()
+        if refusal and asked.delete_orphans is False:
+            raise problem("invalid-request", f"{name} was not swept: {refusal}.")
         orphans = asked.now if asked.delete_orphans is msgspec.UNSET else asked.delete_orphans
         outcome = await self._service.sweeps.start(name, by=by(request), now=asked.now, orphans=orphans)
         note(request, outcome)
@@ -433,6 +436,7 @@ class RepositoryRoutes:
             size=sum(map(size_of, packs)),
             done_bytes=sum(map(size_of, register.needs(register.marked).packs)) if register.marked_packs else 0,
             large_files=len(register.files),
+            can_keep_orphans=not self._service.sweeps.refuses_keeping(),
         )
         if (deleted := await self._service.sweeps.dropped_count(register)) is not None:
             shown["large_files_deleted"] = deleted

@@ -156,6 +156,9 @@ class SweepState(TypedDict):
         Annotated[int, "While a sweep runs: bytes of the pieces and pushes that were stored since it began."]
     ]
     large_files: NotRequired[Annotated[int, "How many large files the repository has now."]]
+    can_keep_orphans: NotRequired[
+        Annotated[bool, "False below cluster level 6, where an older node may delete large files without a pointer."]
+    ]
     large_files_deleted: NotRequired[
         Annotated[int, "How many large files the sweep has deleted. Absent if this node lacks that part of the history."]
     ]

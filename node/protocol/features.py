@@ -57,6 +57,7 @@ class Feature(Enum):
     STATUS_REPORTERS = 5, "naming whose statuses count"
 
     REPORTED_RIGHTS = 6, "counting a status by the rights with which it was reported"
+    KEPT_ORPHANS = 6, "the assurance that no node collects large files without a pointer"
     SHARED_AUTH_TIME = 6, "remembering on all nodes that an issuer sends `auth_time`"
 
     def __init__(self, level: int, description: str) -> None:

@@ -116,15 +116,28 @@ def _statement(state: SweepState, name: str, preview: SweepPreview | None, *, no
         yield from _files(preview["large_files"], _UNREACHABLE)
         if orphans:
             yield from _files(preview["orphans"], _ORPHANED)
-        if count := preview["orphans"]["count"]:
-            kept = f"It keeps {counted(count, 'large file')} ({size_text(preview['orphans']['size'])}) {_ORPHANED}."
-            yield "To keep the orphans, add --keep-orphans." if orphans else f"{kept} See --delete-orphans."
+        yield from _kept_files(state, preview, now=now, orphans=orphans)
     elif state.get("large_files") != 0:
         yield f"  any large files {_UNREACHABLE}"
         if orphans:
             yield f"  any large files {_ORPHANED}"
     if now:
         yield "If the cluster has a broker, it also empties the queue gitquorum.inspect."
+
+
+def _kept_files(state: SweepState, preview: SweepPreview, *, now: bool, orphans: bool) -> Iterator[str]:
+    if orphans and not now:
+        yield "It keeps the files that were uploaded within sweep_days. To delete those orphans too, add --now."
+    found = preview["orphans"]
+    if not found["count"]:
+        return
+    files = f"{counted(found['count'], 'large file')} ({size_text(found['size'])}) {_ORPHANED}"
+    if orphans:
+        yield "To keep the orphans, add --keep-orphans."
+    elif state.get("can_keep_orphans"):
+        yield f"It keeps {files}. See --delete-orphans."
+    else:
+        yield f"Until the upgrade is finalized, an older node may also delete {files}."
 
 
 def _files(files: LargeFileSet, which: str) -> Iterator[str]:

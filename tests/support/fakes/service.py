@@ -275,6 +275,9 @@ class FakeService:
     async def garbage(self, register, *, now):
         return Garbage(register.position.version, 0, [], [])
 
+    def refuses_keeping(self):
+        return ""
+
     async def dropped_count(self, register):
         return 0
 
