@@ -68,7 +68,7 @@ async def test_conflict_refs_survive_mirror_pushes_and_imports_but_can_be_delete
         assert "limited to" in (await ada.git("push", shell.remote(WEB, job), f":{kept}", ok=False)).err
         await bob.push(f":{kept}")
         assert (await w.equal()).keys() == {MAIN}
-        assert "does not exist" in await ada.push(f":{kept}", ok=False)
+        assert "deleting a non-existent ref" in await ada.push(f":{kept}")
         assert "limited to" in (await having.git("push", "--mirror", shell.remote(WEB, job), ok=False)).err
 
         with w.paused():
