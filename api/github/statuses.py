@@ -13,6 +13,7 @@ from api.problems import problem
 from api.web.contents import run_page
 from node.common.tasks import INLINE_MAX
 from node.hooks import github
+from node.ports.errors import RepositoryAbsent
 from node.service.metadata import statuses
 from node.service.metadata.required import rights_of_report
 from node.service.metadata.statuses import State, Status
@@ -32,8 +33,11 @@ class _NewStatus(Struct):
 async def create(req: ApiRequest) -> Response:
     """Creates a status. A local read is enough if this node knows the commit, because the write is a compare-and-set."""
     asked, word, name = req.decode_body(_NewStatus), req.parts["rev"], await req.target()
-    req.found = await req.service.reads.read(name, Consistency.LOCAL)
-    if why_incomplete(req.found) or not (FULL_ID.fullmatch(word) and await _is_known_commit(req, commit := word.lower())):
+    try:
+        req.found = await req.service.reads.read(name, Consistency.LOCAL)
+    except RepositoryAbsent:  # this node may have missed the creation
+        await req.read_repository()
+    if why_incomplete(req.register) or not (FULL_ID.fullmatch(word) and await _is_known_commit(req, commit := word.lower())):
         await req.read_repository()
         if not (commit := await commit_of(req, word)):
             raise problem("invalid-request", f"No commit found for SHA: {word}")

@@ -24,7 +24,7 @@ async def upload(call: Call, sha256: str) -> None:
         raise lfs_problem("length-required")
     file = LargeFile(Digest(sha256), int(length))
     async with aclosing(exchange.body.pieces(file.size_bytes, "the file")) as pieces:
-        call.committed(await call.service.files.upload(await call.register(), file, pieces, by=call.by))
+        call.committed(await call.service.files.upload(await call.newest_register(), file, pieces, by=call.by))
     await call.answer({})
 
 

@@ -11,7 +11,7 @@ from urllib.parse import quote
 import typer
 
 from node.answers.recovery import UnneededFile, UnneededFiles
-from node.command.client import Connection, NodeAnswer, authorization, get, repeating, request
+from node.command.client import Connection, NodeAnswer, authorization, get, linearizable_reads, repeating, request
 from node.command.options import NodeUrl, RepoName
 from node.command.output import CommandError, Exit, Output, Progress, table
 from node.command.repeats import Repeats
@@ -28,6 +28,7 @@ class _Uploaded(TypedDict):
     version: int
 
 
+@linearizable_reads()
 def unlock(
     url: NodeUrl, name: RepoName, path: Annotated[str, typer.Argument(help="As git lfs locks shows it.")], output: Output
 ) -> None:

@@ -10,7 +10,7 @@ import typer
 from node.answers.outcomes import Marked
 from node.answers.previews import LargeFileSet, SweepPreview
 from node.answers.repositories import SweepState
-from node.command.client import NodeSilent, get, refuse
+from node.command.client import NodeSilent, get, linearizable_reads, refuse
 from node.command.options import NodeUrl, Question, RepoName, always_ask
 from node.command.output import CommandError, Exit, Output
 from node.command.previews import DryRun, announce, preview_in, show_dry_run, size_text
@@ -35,6 +35,7 @@ AFTER_NOW = (
 )
 
 
+@linearizable_reads()
 def sweep(
     url: NodeUrl,
     name: RepoName,

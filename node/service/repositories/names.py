@@ -20,9 +20,10 @@ from node.catalog import repository_edits as naming
 from node.catalog import wiki_edits
 from node.catalog.index import Kind
 from node.catalog.owner_edits import present_name
-from node.catalog.repositories import TRASH_DAYS, Listing, Lists, State, requested_name
+from node.catalog.repositories import TRASH_DAYS, Listing, Lists, requested_name
 from node.catalog.repository_edits import NameTaken, Tags
 from node.catalog.wiki_edits import Followed
+from node.peers.catalog import live_listing
 from node.ports.errors import AccessRefused, Busy, NodeError, ReadRefused, ReadUnavailable, RepositoryAbsent
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.model.change import ChangeKind
@@ -180,7 +181,7 @@ class NameService:
         actor, now = who.name, await self._env.clock.refreshed()
 
         def edit(access: AccessState) -> Followed:
-            listing = _listing(access.lists, name, "live")
+            listing = live_listing(access.lists, name)
             if listing.key != requested_name(name).key:  # the caller may think that the old name is a separate copy
                 reason = f"the repository was renamed to {listing.name}, and can be deleted only by that name"
                 raise AccessRefused(Decision(Ruling.HIDDEN, who, reason))
@@ -216,7 +217,7 @@ class NameService:
             return await self.admit_name(by, new)
 
         def edit(access: AccessState) -> Followed:
-            listing = _listing(access.lists, name, "live")
+            listing = live_listing(access.lists, name)
             naming.check_present_owner(access, new)
             step = self.transitions.step("renamed", listing, who.name)
             return wiki_edits.renamed(access, name.key, new, step, keep_access=keep_access)
@@ -257,7 +258,7 @@ class NameService:
             return await self.admit_name(by, new) if new else who
 
         def edit(access: AccessState) -> Followed:
-            listing = _listing(access.lists, RepositoryName.parse(repository), "trash")
+            listing = _trashed(access.lists, repository)
             name = new or RepositoryName.parse(present_name(access, listing.name))
             naming.check_present_owner(access, name)
             return wiki_edits.undeleted(access, repository, name, self.transitions.step("undeleted", listing, who.name))
@@ -271,7 +272,7 @@ class NameService:
         """Erases a repository in the trash."""
 
         def edit(access: AccessState) -> Followed:
-            listing = _listing(access.lists, RepositoryName.parse(repository), "trash")
+            listing = _trashed(access.lists, repository)
             return wiki_edits.purged(access, repository, self.transitions.step("erased", listing, who.name))
 
         admit = partial(self._admit_trash, by, repository)
@@ -367,9 +368,9 @@ class NameService:
         return Outcome(kind, self._env.entropy.txn_id(), self._env.config.write_quorum, reason=error.sentence, sent=False)
 
 
-def _listing(lists: Lists, name: RepositoryName, state: State) -> Listing:
-    """Returns the list entry. Raises ``RepositoryAbsent`` if the name was reused, or the entry is not in the given state."""
-    listing, asked = lists.get(name.key), requested_name(name)
-    if listing is None or listing.state != state or (asked is not name and lists.id_now(name) != name.key):
-        raise RepositoryAbsent(f"{asked} is not in the trash" if state == "trash" else f"repository {asked} does not exist")
+def _trashed(lists: Lists, repository: RepoId) -> Listing:
+    """Returns the list entry. Raises ``RepositoryAbsent`` if the repository is not in the trash."""
+    listing = lists.get(repository)
+    if listing is None or listing.state != "trash":
+        raise RepositoryAbsent(f"{repository} is not in the trash")
     return listing
