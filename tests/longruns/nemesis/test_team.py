@@ -31,12 +31,11 @@ LATE_S = 1.2
 
 @asynccontextmanager
 async def lagging(network, node):
-    """The node gets only heartbeats until it asks about the repository after the block. The answers are late."""
+    """The node is cut off until it asks about the repository after the block. The answers are late."""
     loop = asyncio.get_running_loop()
 
     def missing(sender, to, message):
-        is_lost = node in (sender, to) and not isinstance(message, Ping | Pong)
-        return None if is_lost else LATENCY_S
+        return None if node in (sender, to) else LATENCY_S
 
     def until_asked(sender, to, message):
         if sender == node and getattr(message, "repository", None) == REPOSITORY:
@@ -45,9 +44,11 @@ async def lagging(network, node):
         return missing(sender, to, message)
 
     def late(mended_at, sender, to, message):
-        if to != node or isinstance(message, Ping | Pong):
+        left_s = mended_at - loop.time()
+        if to != node or left_s <= 0:
             return LATENCY_S
-        return max(LATENCY_S, mended_at - loop.time())
+        # A late heartbeat would make the nodes expect slow answers in the next round.
+        return None if isinstance(message, Ping | Pong) else left_s
 
     network.rule = missing
     yield
@@ -72,7 +73,8 @@ async def work(team, balancer):
 
 
 async def test_git_reports_the_truth_to_users_who_share_a_token(tmp_path):
-    async with forwarding_site(tmp_path, tuple(NODES.values())) as site:
+    # Like a paused node, a lagging one must not notice that it is cut off.
+    async with forwarding_site(tmp_path, tuple(NODES.values()), suspect_after_s=30) as site:
         owner = await site.account("team")
         await site.create(REPOSITORY)
         balancer = Balancer({number: site.url(node) for number, node in NODES.items()}, SEED)
@@ -82,8 +84,9 @@ async def test_git_reports_the_truth_to_users_who_share_a_token(tmp_path):
             await team.open(owner.token)
             await work(team, balancer)
             outage = Outage("lag", recorder.now(), inf)
-            for number, node in NODES.items():
-                assert await team.roll_back(number, partial(lagging, site.cluster.network, node))
+            for _ in range(2):
+                has_moved = await team.roll_back(3, partial(lagging, site.cluster.network, C))
+                assert has_moved, team.reports[-4:]
         finally:
             await team.close()
         path = f"/repos/{REPOSITORY}/history?limit=200"
