@@ -9,8 +9,8 @@ from node.command.client import linearizable_reads
 from node.command.options import ClientUrl, NodeUrl
 from node.command.output import CommandError, Exit, Output
 from node.command.repo.importing.hosts.owner import import_all
-from node.command.repo.importing.report import listed
-from node.command.repo.importing.repository import Job, import_repository
+from node.command.repo.importing.report import listed, show_losses
+from node.command.repo.importing.repository import Job, import_repository, pruned_refs
 from node.command.repo.repositories import clone_url
 
 JOBS = 4
@@ -47,6 +47,9 @@ def import_(
     prune: Annotated[
         bool, typer.Option("--prune", help="With --update: overwrite changes made here, and delete what the source lacks.")
     ] = False,
+    dry_run: Annotated[
+        bool, typer.Option("--dry-run", help="With --prune: only show what would be deleted or overwritten.")
+    ] = False,
     allow_unrelated: Annotated[
         bool,
         typer.Option("--allow-unrelated-histories", help="Continue or update a repository that came from another source."),
@@ -65,6 +68,8 @@ def import_(
     """
     if prune and not update:
         raise CommandError("--prune needs --update", Exit.USAGE)
+    if dry_run and not prune:
+        raise CommandError("--dry-run needs --update --prune", Exit.USAGE)
     if allow_unrelated and all_:
         raise CommandError(
             "--allow-unrelated-histories cannot be used with --all; import that repository on its own", Exit.USAGE
@@ -86,7 +91,9 @@ def import_(
         client_url=client_url,
     )
     if all_:
-        return import_all(url, job, output, jobs=jobs or JOBS, exclude=exclude or ())
+        return import_all(url, job, output, jobs=jobs or JOBS, exclude=exclude or (), dry_run=dry_run)
+    if dry_run:
+        return show_losses({name: pruned_refs(url, job, output)}, output)
     report = import_repository(url, job, output)
     advice = [f"clone it with: git clone {clone_url(client_url or url, name)}"] if report.created else []
     if report.created and not os.path.exists(source):

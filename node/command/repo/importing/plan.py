@@ -16,6 +16,14 @@ class Plan:
     def __bool__(self) -> bool:
         return bool(self.in_the_way or self.writes or self.deletions)
 
+    def losses(self, here: Mapping[str, str], is_ancestor: Callable[[str, str], bool]) -> list[str]:
+        """Describes the refs that are deleted, or overwritten other than by a fast-forward."""
+        lines = [f"deletes {ref} ({here[ref][:10]})" for ref in (*self.in_the_way, *self.deletions)]
+        for ref in sorted(self.writes.keys() & here.keys()):
+            if ref.startswith("refs/tags/") or not is_ancestor(here[ref], self.writes[ref]):
+                lines.append(f"overwrites {ref} ({here[ref][:10]})")
+        return lines
+
 
 def plan(
     there: Mapping[str, str],

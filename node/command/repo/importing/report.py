@@ -4,6 +4,8 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
 
+from node.command.output import Output
+from node.command.previews import announce, show_dry_run
 from node.command.repo.importing.pointers import some_of
 from node.command.repo.repositories import counted
 from node.protocol.model.names import STANDARD_NAMESPACES
@@ -68,6 +70,18 @@ class Report:
     def _counts(self) -> dict[str, int]:
         counts = {what.split("/")[1]: sum(ref.startswith(what) for ref in self.refs) for what in STANDARD_NAMESPACES}
         return counts | {"other_refs": len(self.refs) - sum(counts.values())}
+
+
+def announce_losses(losses: Sequence[str], output: Output) -> None:
+    announce((f"--prune {line}" for line in losses), output)
+
+
+def show_losses(losses: Mapping[str, Sequence[str]], output: Output) -> dict[str, Any]:
+    """Ends a dry run. ``losses`` describes what ``--prune`` would do to each repository."""
+    result = {"losses": dict(sorted(losses.items()))}
+    statement = [f"{name}: --prune {line}" for name in sorted(losses) for line in losses[name]]
+    show_dry_run(result, statement or ["Found nothing that --prune deletes or overwrites."], output)
+    return result
 
 
 def divergence(name: str, refs: list[str]) -> str:

@@ -33,7 +33,7 @@ from node.command.repo.importing.local import LocalGitFailed, LocalRepository
 from node.command.repo.importing.pieces import Sender, refs_of
 from node.command.repo.importing.plan import Plan, plan
 from node.command.repo.importing.pointers import Pointer, pointers_in, some_of
-from node.command.repo.importing.report import Report, divergence
+from node.command.repo.importing.report import Report, announce_losses, divergence
 from node.command.repo.importing.resumption import check_related, check_resumable, check_same_import, is_half
 from node.command.repo.importing.selection import Selection, select
 from node.command.repo.importing.settings import set_settings, unarchived
@@ -95,9 +95,21 @@ class _Silent(Output):
 
 def import_repository(url: str, job: Job, output: Output) -> Report:
     """Raises ``CommandError`` and ``NodeSilent``. Diverged refs raise no error; they are reported in ``Report.problem``."""
+    with _prepared(url, job, output) as prepared:
+        return prepared.run()
+
+
+def pruned_refs(url: str, job: Job, output: Output) -> list[str]:
+    """Describes the refs that ``--prune`` would delete or overwrite. Only the local copy of the source changes."""
+    with _prepared(url, job, output) as prepared:
+        return prepared.preview()
+
+
+@contextmanager
+def _prepared(url: str, job: Job, output: Output) -> Iterator["_Import"]:
     location = os.path.abspath(job.source) if os.path.exists(job.source) else job.source
     with workspace(shown(location), repository_name(job.name).key, lasting=job.update) as folder:
-        return _Import(url, job, Remote(location, job.git_settings, job.quiet, job.retry), folder, output).run()
+        yield _Import(url, job, Remote(location, job.git_settings, job.quiet, job.retry), folder, output)
 
 
 class _Import:
@@ -136,6 +148,19 @@ class _Import:
         with self._cleaning_up(was_empty=not here):
             return self._transfer(selection, head, here)
 
+    def preview(self) -> list[str]:
+        self._folder.keep = True
+        listing = self._source.listing()
+        answer = get(self._url, self._path)
+        if answer.status in (404, 410):
+            return []
+        level = answer.require(self._name, Repository).get("limits", {}).get("level", LOWEST)
+        selection = select(listing, level, skip_invalid=self._job.skip_invalid_refs)
+        here = self._existing_refs(selection, None)
+        there = self._download_checked(selection, here)
+        steps = plan(there, here, prune=True, is_imported=selection.accepts, is_ancestor=self._is_ancestor)
+        return steps.losses(here, self._is_ancestor)
+
     def _create(self, head: str | None, object_format: ObjectFormat | None) -> None:
         body = {"repo_id": str(self._repository), **({"head": head} if head else {})}
         body |= format_field(None if object_format is ObjectFormat.SHA1 else object_format)
@@ -158,15 +183,9 @@ class _Import:
 
     def _transfer(self, selection: Selection, head: str | None, here: Mapping[str, str]) -> Report:
         job, left_out = self._job, selection.left_out
-        live = bool(here) and not is_half("import", here)
+        live = _is_live(here)
         with nullcontext() if live else self._marked_if_slow():
-            there = self._download(selection, here if live else {})
-            if job.prune and live and not there:
-                raise CommandError("the source has no refs, so --prune would delete everything; check the source")
-            if live and job.update and not job.allow_unrelated:
-                check_related(self._url, self._repository, self._source.url, self._local, there, here)
-            if here and not live and not job.allow_unrelated:
-                check_same_import(self._url, self._repository, self._source.url, self._local, here)
+            there = self._download_checked(selection, here)
             if job.public is False and self._created_version is None:
                 set_settings(
                     self._url, self._name, {"public": False}
@@ -183,6 +202,8 @@ class _Import:
             self._mark_incomplete()
         self._sender = sender = Sender(self._url, self._name, self._folder.copy, self._output, purpose="import", live=live)
         steps = plan(there, sender.refs, prune=job.prune, is_imported=selection.accepts, is_ancestor=self._is_ancestor)
+        if job.prune:
+            announce_losses(steps.losses(sender.refs, self._is_ancestor), self._output)
         sender.missing_files = len(files) < len(absent)
         moves_head = head is not None and get(self._url, self._path).body_as(Repository).get("head", head) != head
         may_be_archived = job.archived is not None and self._created_version is None
@@ -239,6 +260,19 @@ class _Import:
             sender.mark_incomplete()
             self._changes += sender.changes
         shutil.rmtree(empty.path, ignore_errors=True)
+
+    def _download_checked(self, selection: Selection, here: Mapping[str, str]) -> dict[str, str]:
+        """Like ``_download``, but raises ``CommandError`` if the source seems to be the wrong one."""
+        job = self._job
+        live = _is_live(here)
+        there = self._download(selection, here if live else {})
+        if job.prune and live and not there:
+            raise CommandError("the source has no refs, so --prune would delete everything; check the source")
+        if live and job.update and not job.allow_unrelated:
+            check_related(self._url, self._repository, self._source.url, self._local, there, here)
+        if here and not live and not job.allow_unrelated:
+            check_same_import(self._url, self._repository, self._source.url, self._local, here)
+        return there
 
     def _download(self, selection: Selection, here: Mapping[str, str]) -> dict[str, str]:
         """Downloads the source, and returns its refs under the names that the cluster will use. If the cluster already has some
@@ -355,3 +389,7 @@ class _Import:
             return untouched and request(self._url, "DELETE", self._path + "?permanent=true" * has_trash).ok
         except (NodeSilent, CommandError):
             return False
+
+
+def _is_live(refs: Mapping[str, str]) -> bool:
+    return bool(refs) and not is_half("import", refs)

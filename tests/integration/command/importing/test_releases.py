@@ -95,6 +95,12 @@ async def test_releases_arrive_with_their_dates_authors_and_files_and_follow_the
         compared = move.found["web"]["comparison"]
         assert (compared["releases"]["only_here"], compared["release_files"]["only_here"]) == (["v2"], ["v1/my.app"])
 
+        version = await hub.version()
+        shown = await move.shell.run(f"repo import --all {move.host.url}/acme --update --prune --dry-run --json")
+        losses = json.loads(shown.out)["losses"][WEB]
+        assert losses == ["deletes the release v2 with 0 files", "deletes the release file v1/my.app"]
+        assert await hub.version() == version
+
         assert await move.run("--update --prune") == {"web": "updated"}
         assert ((await hub.here()).keys(), len(await hub.files())) == ({"v1", "v3.0", "tagless"}, 2)
         assert (await move.records())[WEB] == {"archived": True}

@@ -72,6 +72,8 @@ def test_an_update_overwrites_diverged_branches_only_with_the_prune_option(node,
     assert get(node.url, "/repos/team/web").body["head"] == "refs/heads/next"
 
     newest = node.server.commit(path, "newest")
+    losses = update(prune=True, dry_run=True)["losses"]["team/web"]
+    assert losses == [f"deletes refs/heads/mine ({ours[:10]})", f"overwrites {MAIN} ({ours[:10]})"]
     result = update(prune=True)
     assert (result["written"], result["deleted"], result["differing"], result["only_here"]) == (2, 1, [], [])
     assert refs_of(node.url, "team/web")["refs/heads/next"] == newest

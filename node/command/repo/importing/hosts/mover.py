@@ -19,7 +19,7 @@ from node.command.repo.importing.hosts.listing import Host
 from node.command.repo.importing.hosts.plan import Move
 from node.command.repo.importing.hosts.releases.copier import Copier
 from node.command.repo.importing.pieces import refs_of
-from node.command.repo.importing.repository import Job, import_repository
+from node.command.repo.importing.repository import Job, import_repository, pruned_refs
 from node.command.repo.importing.selection import select
 from node.command.repo.importing.settings import visibility_of
 from node.command.repo.importing.source import Remote
@@ -93,10 +93,23 @@ class Mover:
         if not report.refs:
             states.explain_empty(move)
         if move.wiki_of is None:
-            changed = self._with_settings and topics.copy(self._url, self._host, self._api, move, prune=job.prune)
+            changed = self._with_settings and topics.copy(self._url, self._host, self._api, move, output, prune=job.prune)
             if (copier.copy(releases, may_be_archived=self._with_settings) or changed) and move.result == "unchanged":
                 move.result = "updated"
             self._copiers[move.name] = copier
+
+    def losses(self, move: Move) -> list[str]:
+        """Describes what ``--prune`` would delete or overwrite, and writes nothing."""
+        if get(self._url, path_of(repository_name(move.name))).status in (404, 410):
+            return []
+        job = replace(self._wanted, source=move.source, name=move.name, retry=partial(self._retry, move))
+        output = _Named(self._output, move.name, self._stopping)
+        found = pruned_refs(self._url, job, output)
+        if move.wiki_of:
+            return found
+        if self._with_settings:
+            found += topics.losses(self._url, self._host, self._api, move)
+        return found + Copier(self._url, self._host, self._api, move, job, output).losses()
 
     def _retry(self, move: Move, failures: int) -> bool:
         """Git does not tell why it has failed. It is tried again if the source now accepts the first request of a clone."""

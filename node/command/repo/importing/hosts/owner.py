@@ -29,6 +29,8 @@ from node.command.repo.importing.hosts.hosted import HostedRepository
 from node.command.repo.importing.hosts.listing import Host, find, hosts_for
 from node.command.repo.importing.hosts.mover import Mover
 from node.command.repo.importing.hosts.plan import Move, Naming, check_names
+from node.command.repo.importing.pointers import some_of
+from node.command.repo.importing.report import show_losses
 from node.command.repo.importing.repository import Job
 from node.command.repo.repositories import counted
 from node.protocol.model.names import BadRepositoryName, RepositoryName
@@ -37,7 +39,9 @@ _TOKEN = f"""$(printf %s "${TOKEN_VARIABLE}" | LC_ALL=C tr -cd '!-~')"""
 """A shell expression for the token. Like ``clean_token``, it strips any byte order mark or whitespace added by an editor."""
 
 
-def import_all(url: str, wanted: Job, output: Output, *, jobs: int, exclude: Sequence[str] = ()) -> dict[str, Any]:
+def import_all(
+    url: str, wanted: Job, output: Output, *, jobs: int, exclude: Sequence[str] = (), dry_run: bool = False
+) -> dict[str, Any]:
     """``wanted.source`` is the owner's URL. ``wanted.name`` is the target owner, and defaults to the source owner."""
     hosts, stopping = hosts_for(wanted.source), threading.Event()
     if wanted.name:
@@ -61,6 +65,8 @@ def import_all(url: str, wanted: Job, output: Output, *, jobs: int, exclude: Seq
     run = _Run(url, naming, api, mover, output, partial(_in_parallel, jobs=jobs, stopping=stopping))
     with output.waiting("looking for wikis …"):
         run.plan(repositories)
+    if dry_run:
+        return run.preview()
     run.copy()
     problem, moves = "", run.moves
     with output.waiting("comparing both sides …"):
@@ -102,6 +108,18 @@ class _Run:
             states.judge(move)
         self.moves += self._new_wikis()
         check_names(self.moves)
+
+    def preview(self) -> dict[str, Any]:
+        losses: dict[str, list[str]] = {}
+
+        def examine(move: Move) -> None:
+            losses[move.name] = self.mover.losses(move)
+
+        self._each(examine, [move for move in self.moves if move.result == "waiting"])
+        result = show_losses(losses, self.output)
+        if problems := [f"{move.name}: {move.problem}" for move in self.moves if move.code]:
+            raise CommandError(f"the dry run is incomplete:{some_of(problems)}")
+        return result
 
     def copy(self) -> None:
         """Wikis come last, because a new wiki is no more visible than its repository."""

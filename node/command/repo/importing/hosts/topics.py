@@ -9,9 +9,11 @@ from msgspec import Struct
 from node.answers.repositories import Repository
 from node.command.access.records import record
 from node.command.client import get
+from node.command.output import Output
 from node.command.repo.importing.hosts.api import SourceApi
 from node.command.repo.importing.hosts.listing import GITEA, Host
 from node.command.repo.importing.hosts.plan import Move
+from node.command.repo.importing.report import announce_losses
 from node.command.repo.importing.settings import set_settings
 from node.command.repo.repositories import path_of, repository_name
 from node.protocol.features import Feature
@@ -24,7 +26,7 @@ class _Topics(Struct):
     topics: tuple[str, ...] | None = None
 
 
-def copy(url: str, host: Host, api: SourceApi, move: Move, *, prune: bool) -> bool:
+def copy(url: str, host: Host, api: SourceApi, move: Move, output: Output, *, prune: bool) -> bool:
     """Returns whether the topics have changed."""
     there, here = _at_source(host, api, move), _here(url, move)
     wanted = _storable(there)
@@ -41,9 +43,18 @@ def copy(url: str, host: Host, api: SourceApi, move: Move, *, prune: bool) -> bo
     elif len(new) > TOPICS_MAX:
         move.fail(f"both sides together have more than {TOPICS_MAX} topics; replace them with --update --prune", "differs")
     else:
+        announce_losses(_deleting(here - new), output)
         set_settings(url, move.name, {"topics": sorted(new)})
         return True
     return False
+
+
+def losses(url: str, host: Host, api: SourceApi, move: Move) -> list[str]:
+    return _deleting(_here(url, move).difference(_storable(_at_source(host, api, move))))
+
+
+def _deleting(topics: set[str]) -> list[str]:
+    return [f"deletes the topic {topic}" for topic in sorted(topics)]
 
 
 def compare(url: str, host: Host, api: SourceApi, move: Move) -> dict[str, Any]:

@@ -25,6 +25,7 @@ from node.command.repo.importing.hosts.releases.model import File, Release, Rele
 from node.command.repo.importing.hosts.releases.source import read_releases
 from node.command.repo.importing.pieces import refs_of
 from node.command.repo.importing.pointers import some_of
+from node.command.repo.importing.report import announce_losses
 from node.command.repo.importing.repository import Job
 from node.command.repo.importing.settings import unarchived
 from node.command.repo.importing.workspace import workspace
@@ -51,6 +52,7 @@ class Copier:
     def __init__(self, url: str, host: Host, api: SourceApi, move: Move, job: Job, output: Output) -> None:
         self._url, self._host, self._api, self._move, self._job = url, host, api, move, job
         self._progress = Progress(output, PROGRESS_S)
+        self._output = output
         self._is_listed = False
         self._errors: list[str] = []
         self._kept: list[str] = []
@@ -92,6 +94,26 @@ class Copier:
             move.fail(f"releases or files that were made or edited here differ; {remedy}:{some_of(self._kept)}", "differs")
         return bool(self._cluster.writes)
 
+    def losses(self) -> list[str]:
+        """Describes what ``--prune`` would delete or overwrite, and writes nothing."""
+        self._cluster = ClusterReleases(self._url, self._move.name)
+        releases = self._read()
+        pairs, _ = paired(releases.all, self._cluster.read())
+        deleted = {} if releases.truncated else self._lacking(releases)
+        return [*self._overwritten(pairs), *deleted.values()]
+
+    def _overwritten(self, pairs: Sequence[tuple[Release, Stored | None]]) -> Iterator[str]:
+        """Describes what was made or edited here, and would stay without ``--prune``."""
+        for release, old in pairs:
+            if old is None:
+                continue
+            if old.text != release.text and not old.is_untouched:
+                yield f"overwrites the release {old.tag_name}"
+            own = {asset.name: asset for asset in old.assets if not asset.imported}
+            for file in release.files:
+                if file.name in own and not self._is_equal(file, own[file.name]):
+                    yield f"overwrites the release file {old.tag_name}/{file.name}, unless it equals the source's"
+
     def compare(self) -> dict[str, Any]:
         """Reads both sides again. Files are equal if they have the source's checksum, or that of a verified download."""
         if not self._is_listed:
@@ -120,6 +142,8 @@ class Copier:
 
     def _copy_all(self, releases: Releases) -> None:
         pairs, extra = paired(releases.all, self._cluster.read())
+        if self._job.prune:
+            announce_losses(list(self._overwritten(pairs)), self._output)
         own = {each.id for each in extra if not each.imported}
         keeps_latest = bool(own) and not self._job.prune and self._cluster.latest_id() in own
         if pairs and not self._cluster.keeps_origins:
@@ -143,6 +167,7 @@ class Copier:
             # A deletion at the source shifts the pages, so that one reading may miss a release that still exists.
             for each in self._lacking(self._read()):
                 if each in lacking:
+                    announce_losses([lacking[each]], self._output)
                     self._cluster.delete(each)
 
     @contextmanager
@@ -206,18 +231,24 @@ class Copier:
             return asset.digest == f"sha256:{sha256}"
         return asset.imported is not None and asset.imported.version == file.version
 
-    def _lacking(self, releases: Releases) -> list[Stored | Asset]:
-        """Returns what ``--prune`` deletes. Drafts stay unless the source lists one, because nothing else proves that the
+    def _lacking(self, releases: Releases) -> dict[Stored | Asset, str]:
+        """Describes what ``--prune`` deletes. Drafts stay unless the source lists one, because nothing else proves that the
         token may see them: ``permissions`` describes the account, and a token may have fewer rights."""
         if not releases.listed:
-            return []
+            return {}
         pairs, extra = paired(releases.all, self._cluster.read())
         shows_drafts = any(each.text.draft for each in releases.all)
-        found: list[Stored | Asset] = [each for each in extra if shows_drafts or not each.draft]
+        found: dict[Stored | Asset, str] = {
+            each: f"deletes the release {each.tag_name} with {counted(len(each.assets), 'file')}"
+            for each in extra
+            if shows_drafts or not each.draft
+        }
         for release, old in pairs:
             names = {file.name for file in release.files}
-            found += (asset for asset in (old.assets if old else ()) if asset.name not in names)
-        return [each for each in found if each.imported]
+            for asset in old.assets if old else ():
+                if asset.name not in names:
+                    found[asset] = f"deletes the release file {release.text.tag_name}/{asset.name}"
+        return {each: line for each, line in found.items() if each.imported}
 
 
 def _tally(count: int, differing: list[str], only_here: list[str]) -> dict[str, Any]:
