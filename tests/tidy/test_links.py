@@ -8,7 +8,8 @@ from markdown_it import MarkdownIt
 
 ROOT = Path(__file__).resolve().parents[2]
 MANUAL = sorted(ROOT.glob("docs/*/*.md"))
-PAGES = [*MANUAL, *ROOT.glob("node/protocol/*.md"), *(ROOT / each / "README.md" for each in (".", "docs", "tests"))]
+READMES = [ROOT / each / "README.md" for each in (".", "docs", "tests")]
+PAGES = [*MANUAL, *READMES, *ROOT.glob("node/protocol/*.md"), ROOT / "SECURITY.md"]
 REFERENCE = re.compile(r"(?<![\w/])(docs/[\w/-]+\.md)(?:#([\w-]+)|, ['\"]?([A-Z][a-z ][\w -]*))?")
 """Matches references such as ``docs/<page>.md``, ``docs/<page>.md#anchor`` and ``docs/<page>.md, "Heading"``."""
 
