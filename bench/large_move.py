@@ -19,7 +19,7 @@ from contextlib import suppress
 from hashlib import sha256
 from pathlib import Path
 
-from node.command.client import request
+from node.client.rest import request
 from node.command.local import processes
 from node.protocol.repack import PIECE_BYTES
 from tests.support.cluster.harness import Work, git, git_environment, run

@@ -25,7 +25,7 @@ from pathlib import Path
 from threading import Event
 
 from bench.placement import PATIENCE_S, create, node_mib, paced, settle
-from node.command.client import acting_with, get, request
+from node.client.rest import acting_with, get, request
 from node.command.cluster import nodes
 from node.command.credential_store import CredentialStore
 from node.command.drill.push import ZERO, Fate, Pushed, commit

@@ -23,7 +23,7 @@ from pathlib import Path
 from typing import Any
 
 from bench.rounds import Work, measure
-from node.command.client import authorization, request
+from node.client.rest import authorization, request
 from node.protocol.levels import HIGHEST
 from node.protocol.model.ids import NodeId, RefName, RepoId
 from node.protocol.model.metadata_refs import RESTORE_OPTION

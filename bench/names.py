@@ -17,7 +17,7 @@ from collections.abc import Callable, Sequence
 from contextlib import ExitStack
 
 from bench.growth.idle import process_of
-from node.command.client import request
+from node.client.rest import request
 from node.command.local import processes
 from node.config import Config
 from node.storage.list_index import FOLDER

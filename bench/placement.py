@@ -21,7 +21,7 @@ from itertools import cycle, islice, repeat
 from statistics import mean
 from typing import Any
 
-from node.command.client import Connection, NodeSilent, get, request
+from node.client.rest import Connection, NodeSilent, get, request
 from node.command.drill.push import ZERO, Fate, Pushed, commit
 from node.command.local import processes
 from node.command.local.home import ClusterNode

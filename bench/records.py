@@ -33,7 +33,7 @@ from bench.growth.idle import process_of
 from bench.long_list import released_cluster
 from bench.names import BUILD_TIMEOUT_S, RATIO_MAX, TIMEOUT_S, restart, settle
 from node.access.tokens import sha256_of
-from node.command.client import Connection, acting_with, request
+from node.client.rest import Connection, acting_with, request
 from node.command.credential_store import CredentialStore
 from node.command.drill.push import ZERO, Fate, commit
 from node.command.local import processes

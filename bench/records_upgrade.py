@@ -24,7 +24,7 @@ import aiohttp
 
 from bench.long_list import gitquorum, python_of, released_cluster, try_push, while_stopped
 from bench.placement import PATIENCE_S
-from node.command.client import NodeSilent, request
+from node.client.rest import NodeSilent, request
 from node.command.drill.push import ZERO, Pushed, commit
 from node.command.local import processes
 from node.config import Config

@@ -19,7 +19,7 @@ from pathlib import Path
 from statistics import median
 
 from bench.rounds import Work, measure, push_by_git
-from node.command.client import LOCAL, request
+from node.client.rest import LOCAL, request
 from node.command.local import regions
 from node.command.local.home import ClusterNode
 from tests.support.cluster.lab import machine, spread

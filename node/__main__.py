@@ -94,7 +94,7 @@ def _explained(error: Exception) -> tuple[str, Exit]:
     """Returns the message and exit code of an expected error, and re-raises other errors. Imports are deferred for speed."""
     from pydantic import ValidationError
 
-    from node.command.client import NodeSilent
+    from node.client.rest import NodeSilent
     from node.common.text.files import InvalidFile
     from node.ports.errors import NodeError
 

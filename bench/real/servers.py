@@ -11,7 +11,7 @@ from unittest.mock import patch
 
 import urllib3
 
-from node.command.client import request
+from node.client.rest import request
 from node.command.local import processes
 from node.command.local.home import SSH_ABOVE
 from tests.support.cluster.backend import PASSWORD, Backend

@@ -35,7 +35,7 @@ _REPO = _group(
     "Manage repositories and their permissions.",
     create="repo.repositories:create",
     fork="repo.repositories:fork",
-    import_="repo.importing.importing:import_",
+    import_="repo.imports:import_",
     mirror="repo.mirror:mirror",
     list="repo.repositories:show_list",
     show="repo.repositories:show",

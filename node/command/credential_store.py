@@ -12,12 +12,11 @@ import threading
 import time
 from urllib.parse import urlsplit
 
-from node.command import git
+from node.client import git, store
 from node.command.local import git_credentials, processes, regions
 from node.command.local.home import Cluster, ClusterNode, Home
 from node.command.local.link_files import LinkFiles
 from node.command.output import CommandError, Exit
-from node.command.remote import store
 from node.common.text.files import read_toml
 
 TOKEN_VARIABLE = "GITQUORUM_TOKEN"

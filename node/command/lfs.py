@@ -11,10 +11,10 @@ from urllib.parse import quote
 import typer
 
 from node.answers.recovery import UnneededFile, UnneededFiles
-from node.command.client import Connection, NodeAnswer, authorization, get, linearizable_reads, repeating, request
+from node.client.repeats import Repeats
+from node.client.rest import Connection, NodeAnswer, authorization, get, linearizable_reads, repeating, request
 from node.command.options import NodeUrl, RepoName
 from node.command.output import CommandError, Exit, Output, Progress, table
-from node.command.repeats import Repeats
 from node.command.repo.repositories import counted, repository_name
 
 SILENCE_S = 60.0

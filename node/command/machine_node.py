@@ -10,9 +10,9 @@ from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
+from node.client import store
 from node.command.local.home import Cluster, Home, how_to_run
 from node.command.output import CommandError, Exit
-from node.command.remote import store
 from node.common.platform.installation import NODE_FOLDER, systemd
 
 ROOT_VARIABLE = "GITQUORUM_SYSTEM_ROOT"

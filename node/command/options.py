@@ -10,14 +10,14 @@ from typing import Annotated, Literal
 
 import typer
 
-from node.command.client import first_alive
+from node.client import store, trust
+from node.client.rest import first_alive
+from node.client.urls import node_url
 from node.command.credential_store import CredentialStore
 from node.command.local.home import Home, NoCluster
 from node.command.machine_node import MachineNode, as_owner_of
 from node.command.output import CommandError, Exit
-from node.command.remote import store, trust
 from node.command.remote.cluster import RemoteHome
-from node.command.remote.urls import node_url
 from node.common.text.printable import printable_lines
 
 Json = Annotated[bool, typer.Option("--json", help="Print the result as JSON on stdout. Progress goes to stderr.")]

@@ -5,7 +5,7 @@ from typing import Annotated
 
 import typer
 
-from node.command.client import Body, NodeAnswer
+from node.client.rest import Body, NodeAnswer
 from node.command.output import CommandError, Exit, Output
 
 DryRun = Annotated[bool, typer.Option("--dry-run", help="Only show what would be deleted.")]

@@ -3,7 +3,7 @@
 from dataclasses import dataclass
 from pathlib import Path
 
-from node.command.client import request
+from node.client.rest import request
 from tests.support.cluster.lab import Lab
 from tests.support.cluster.people import History, Person, edit
 

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from node.command.client import acting_with
+from node.client.rest import acting_with
 from node.command.credential_store import CredentialStore
 from node.command.local.home import Home
 from tests.support.cluster.brokers import Broker, DockerBroker, LocalBroker

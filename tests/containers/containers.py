@@ -15,7 +15,7 @@ from types import TracebackType
 from typing import Any
 
 from node.access.operators import PAGE
-from node.command.client import NodeSilent, acting_with, request
+from node.client.rest import NodeSilent, acting_with, request
 from node.command.credential_store import CredentialStore
 from node.command.local.home import Home
 from tests.containers.engine import ROOT, Engine

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 import yaml
 
-from node.command.client import NodeSilent, request
+from node.client.rest import NodeSilent, request
 from tests.containers.composed import Composed
 from tests.containers.containers import init_compose
 from tests.containers.engine import BUILD_TIMEOUT_S, ROOT, Engine, compose_commands, docker

@@ -22,7 +22,7 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 from types import SimpleNamespace
 
-from node.command.client import acting_with, authorization, request
+from node.client.rest import acting_with, authorization, request
 from node.command.credential_store import CredentialStore
 from node.command.local import processes
 from node.command.local.home import SSH_ABOVE, Home

@@ -26,7 +26,7 @@ from threading import Event
 from urllib.parse import unquote, urlencode, urlsplit
 
 from api.web import addresses
-from node.command.client import request
+from node.client.rest import request
 from node.command.drill.push import ZERO, Fate, commit
 from tests.support.cluster.lab import Lab, lab, machine
 from tests.support.waiting import wait

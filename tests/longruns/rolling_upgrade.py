@@ -25,8 +25,8 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 
 from node import __version__
-from node.command.backup.folder import format_at
-from node.command.client import acting_with
+from node.backup.folder import format_at
+from node.client.rest import acting_with
 from node.command.credential_store import CredentialStore
 from node.command.drill.push import ZERO, Fate, commit
 from node.command.local import processes

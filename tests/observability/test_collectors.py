@@ -19,7 +19,7 @@ from threading import Thread
 import pytest
 from opentelemetry.proto.collector.trace.v1.trace_service_pb2 import ExportTraceServiceRequest
 
-from node.command.client import NodeSilent, request
+from node.client.rest import NodeSilent, request
 from node.command.local.sockets import connects, free_ports
 from node.telemetry.spans import trace_id
 from tests.support.cluster.harness import NODES, Cluster, Work, run

@@ -20,12 +20,12 @@ ADAPTERS = {
         "node/storage/journal/errors.py node/command/local/docker.py api/github/graphql/execution.py"
     ),
     "sentences that releases send or store without a code": (
-        "node/command/push_report.py node/command/doctor/symptoms.py node/command/backup/protection.py broker/http_peer.py "
+        "node/client/push_report.py node/command/doctor/symptoms.py node/backup/protection.py broker/http_peer.py "
         "node/storage/journal/tables/epochs.py"
     ),
     "the format of a file, a Git commit or a line of output": (
         "node/access/ssh_keys.py node/command/local/replace.py node/storage/journal/startup/recovery.py "
-        "node/service/metadata/trees.py node/command/repo/importing/repository.py node/command/remote/trust.py"
+        "node/service/metadata/trees.py node/importing/repository.py node/client/trust.py"
     ),
 }
 MESSAGE = re.compile(r"(\w+_)?(reason|detail|problem|said|stderr|errors|complaint|verdict)")

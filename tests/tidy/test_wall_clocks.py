@@ -17,7 +17,7 @@ EXCEPTIONS = {
     ),
     "display only": (
         "api/server/server.py api/web/frame.py broker/codec.py node/common/logs.py node/common/platform/machine.py "
-        "node/workers/html/formatting.py node/command/audit/audit.py node/command/backup/backup.py "
+        "node/workers/html/formatting.py node/command/audit/audit.py node/backup/backup.py "
         "node/command/doctor/machine.py node/storage/journal/tables/epochs.py"
     ),
     "the default date of a Git commit": (
@@ -38,9 +38,9 @@ EXCEPTIONS = {
         "node/command/setup/names.py"
     ),
     "the age of this machine's backup, which only raises a warning": (
-        "node/common/platform/operator_files.py node/command/backup/keys.py node/command/setup/schedule.py"
+        "node/common/platform/operator_files.py node/backup/keys.py node/command/setup/schedule.py"
     ),
-    "a pause that another server requests": "node/hooks/receivers.py node/command/repo/importing/hosts/api.py",
+    "a pause that another server requests": "node/hooks/receivers.py node/importing/hosts/api.py",
 }
 
 

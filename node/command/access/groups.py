@@ -10,7 +10,7 @@ from typing import Annotated, Literal
 import typer
 
 from node.answers.records import ShownRecord
-from node.command.access.records import change, check_kind, followed, owned_by, owner_name, records
+from node.client.records import change, check_kind, followed, owned_by, owner_name, records
 from node.command.options import NodeUrl
 from node.command.output import CommandError, Exit, Output, table
 

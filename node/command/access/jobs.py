@@ -6,7 +6,7 @@ from typing import Annotated
 import typer
 
 from node.answers.records import ShownJob, ShownRecord
-from node.command.access.records import Patch, change_record, record, repository_key
+from node.client.records import Patch, change_record, record, repository_key
 from node.command.options import NodeUrl, RepoName
 from node.command.output import CommandError, Exit, Output, table
 

@@ -7,7 +7,7 @@ from typing import TypedDict
 from node.access.last_use import LastUse
 from node.answers.access import LastUsePage
 from node.answers.common import Day
-from node.command.client import NodeSilent, get_pages
+from node.client.rest import NodeSilent, get_pages
 from node.command.output import CommandError, Exit, Output
 from node.protocol.queries import CREDENTIALS_MAX
 

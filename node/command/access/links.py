@@ -7,7 +7,7 @@ import typer
 
 from node.access import links
 from node.answers.records import ShownRecord
-from node.command.access.records import Patch, change_record, owner_name, record
+from node.client.records import Patch, change_record, owner_name, record
 from node.command.options import NodeUrl
 from node.command.output import CommandError, Exit, Output
 from node.common.text.printable import printable

@@ -6,8 +6,8 @@ from urllib.parse import quote
 import typer
 
 from node.answers.access import AccessChange, AccessLog
-from node.command.access.records import owner_name
-from node.command.client import get
+from node.client.records import owner_name
+from node.client.rest import get
 from node.command.options import NodeUrl
 from node.command.output import Output, table
 from node.command.repo.repositories import next_page

@@ -13,8 +13,8 @@ from node.access.reporters import why_unknown
 from node.answers.access import ProtectionRule, ProtectionRules
 from node.answers.records import ShownRecord, ShownRule
 from node.answers.repositories import Repository
-from node.command.access.records import Patch, change_record, owner_name, record, repository_key
-from node.command.client import NodeSilent, get
+from node.client.records import Patch, change_record, owner_name, record, repository_key
+from node.client.rest import NodeSilent, get
 from node.command.options import NodeUrl
 from node.command.output import CommandError, Exit, Output, table
 from node.command.repo.repositories import path_of, repository_name

@@ -9,8 +9,8 @@ import typer
 from rich.table import Table
 
 from node.answers.access import Quota
-from node.command.access.records import change, owner_name, records, repository_key
-from node.command.client import get
+from node.client.records import change, owner_name, records, repository_key
+from node.client.rest import get
 from node.command.options import NodeUrl
 from node.command.output import CommandError, Exit, Output, table
 from node.common.text.sizes import size_text

@@ -8,11 +8,11 @@ import typer
 from node.access.former_names import with_names
 from node.answers.names import OwnerRenamed
 from node.answers.records import ShownRecord
-from node.command.access.records import check_kind, owner_name, renames_in
+from node.client.records import check_kind, owner_name, renames_in
+from node.client.writes import settled, write
 from node.command.options import NodeUrl
 from node.command.output import CommandError, Exit, Output
 from node.command.repo.repositories import counted
-from node.command.writes import settled, write
 
 REQUEST_S = 120.0
 """A request outlasts the node's own limit if a repository's voters do not answer."""

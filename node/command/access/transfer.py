@@ -23,13 +23,13 @@ from node.access.records import CREDENTIAL_PREFIX, NAME_LISTS, RecordRefused, de
 from node.access.state import AccessState
 from node.answers.access import SettingChange, WhoAmI
 from node.answers.records import ShownRecord
-from node.command.access.records import Patch, applied, portions, records, renames_in
+from node.client.records import Patch, applied, portions, records, renames_in
+from node.client.rest import get, linearizable_reads
+from node.client.writes import show_notes
 from node.command.access.renames import in_present_names, renames_missing_from
-from node.command.client import get, linearizable_reads
 from node.command.options import Apply, NodeUrl
 from node.command.output import CommandError, Exit, Output, table
 from node.command.repo.repositories import each_listed, present_name
-from node.command.writes import show_notes
 from node.common.text.access_records import shown_change
 from node.common.text.files import InvalidFile, read_json
 from node.protocol.levels import HIGHEST

@@ -7,9 +7,9 @@ from typing import Annotated, TypedDict
 
 import typer
 
+from node.client.records import change, owned_by, owner_name, records, renames_in
+from node.client.rest import NodeSilent
 from node.command.access import tokens
-from node.command.access.records import change, owned_by, owner_name, records, renames_in
-from node.command.client import NodeSilent
 from node.command.options import NodeUrl
 from node.command.output import CommandError, Output, table
 

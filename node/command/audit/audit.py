@@ -21,13 +21,13 @@ from node.access.log import RecordChange, Selection, blobs_of, changes_of, conce
 from node.access.records import ACCESS_REPOSITORY, for_logs
 from node.catalog.nodes import NodeList
 from node.catalog.repositories import Event
-from node.command.access.records import owner_name, repository_key
+from node.client.disk_lists import ReadBlobs
+from node.client.disk_map import disk_set
+from node.client.records import owner_name, repository_key
 from node.command.audit.cluster import elsewhere, list_blobs, owner_names, selection, settings_changed
 from node.command.audit.proof import Checked, Proofs, gaps
 from node.command.audit.rights import Rights
 from node.command.audit.writers import Csv, Json, Line, Text, Writer
-from node.command.disk_lists import ReadBlobs
-from node.command.disk_map import disk_set
 from node.command.local.home import ClusterNode, Home
 from node.command.options import OwnedHome
 from node.command.output import CommandError, Exit, Output

@@ -20,9 +20,9 @@ from node.access.log import updates_of
 from node.access.records import ACCESS_REPOSITORY, OWNER_PREFIX
 from node.catalog.nodes import NODES_KEY, NodeList, decode_nodes
 from node.catalog.repositories import Lists, cluster_tag
+from node.client.disk_lists import ReadBlobs, lists_of, renames_of
+from node.client.disk_map import DiskMap
 from node.command.audit.cluster import list_updates
-from node.command.disk_lists import ReadBlobs, lists_of, renames_of
-from node.command.disk_map import DiskMap
 from node.config import Config
 from node.crypto.keys import read_public, verify_by
 from node.ports.errors import JournalRefused

@@ -10,7 +10,7 @@ from itertools import islice
 
 from node.access.records import ACCESS_REPOSITORY
 from node.answers.members import ListedNode, ListedNodes
-from node.command.client import NodeSilent
+from node.client.rest import NodeSilent
 from node.command.cluster import nodes
 from node.command.cluster.status import NodeStatus, node_statuses
 from node.command.cluster.stored import HEALTHY_PAGES_MAX, in_order, stranded_pages

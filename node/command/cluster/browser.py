@@ -9,7 +9,7 @@ from urllib.parse import quote
 
 import typer
 
-from node.command.client import get
+from node.client.rest import get
 from node.command.credential_store import CredentialStore
 from node.command.local.home import Home, write_private_text
 from node.command.options import NodeUrl

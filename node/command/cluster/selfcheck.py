@@ -15,14 +15,13 @@ from pathlib import Path
 from typing import Any
 
 from node.answers.access import WhoAmI
-from node.command import git
-from node.command.client import NodeSilent, authorization, get, refuse, request
+from node.client import git, trust
+from node.client.rest import NodeSilent, authorization, get, refuse, request
 from node.command.cluster.waiting import why_not_ready
 from node.command.local.git_credentials import environment
 from node.command.local.home import ClusterNode, Home
 from node.command.options import WholeCluster
 from node.command.output import CommandError, Exit, Output
-from node.command.remote import trust
 from node.command.repo.repositories import clone_url
 
 REPOSITORY = "gitquorum/selfcheck"

@@ -6,7 +6,7 @@ from typing import Annotated
 import typer
 
 from node.answers.nodes import Ssh
-from node.command.client import NodeSilent, at_once, get
+from node.client.rest import NodeSilent, at_once, get
 from node.command.options import At, From, cluster_of, url_of
 from node.command.output import CommandError, Exit, Output
 

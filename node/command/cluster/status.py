@@ -15,7 +15,7 @@ from rich.text import Text
 from node.answers.nodes import Health
 from node.answers.outposts import OutpostInfo
 from node.answers.repositories import Listed, Replicas, ReplicaState
-from node.command.client import NodeSilent, at_once, get
+from node.client.rest import NodeSilent, at_once, get
 from node.command.cluster.copies import Copies, copies_at
 from node.command.cluster.upgrade import summarize
 from node.command.local import brokers, link, processes

@@ -8,7 +8,7 @@ from urllib.parse import urlencode
 
 import msgspec
 
-from node.command.client import get
+from node.client.rest import get
 from node.command.output import CommandError, Exit
 from node.command.repo.repositories import repository_name
 from node.recovery.reports import Stored, StoredPage

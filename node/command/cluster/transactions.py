@@ -13,7 +13,7 @@ from rich.table import Table
 from rich.text import Text
 
 from node.answers.history import TransactionState
-from node.command.client import get
+from node.client.rest import get
 from node.command.options import NodeUrl
 from node.command.output import CommandError, Exit, Output, facts, table
 from node.common import timeline

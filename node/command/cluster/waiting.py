@@ -3,7 +3,7 @@
 import time
 from collections.abc import Callable
 
-from node.command.client import NodeSilent, get
+from node.client.rest import NodeSilent, get
 from node.command.local import processes
 from node.command.local.home import ClusterNode
 from node.command.output import CommandError, Exit, Output

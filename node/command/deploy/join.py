@@ -20,7 +20,7 @@ import typer
 
 from broker.topology import definitions_of_new
 from node.answers.members import NodeWelcome
-from node.command import client
+from node.client import rest as client
 from node.command.deploy.machines import PROGRAM, UNIT, UNIT_FILE, listen_host, make_node_folder, start_commands
 from node.command.local import authority, processes
 from node.command.local.home import ClusterNode, write_private_text

@@ -7,7 +7,7 @@ from itertools import islice
 from math import inf
 
 from node.answers.repositories import Repository
-from node.command.client import NodeSilent, at_once, get
+from node.client.rest import NodeSilent, at_once, get
 from node.command.doctor.check import Check, Statuses
 from node.command.output import CommandError
 from node.command.repo.repositories import LIST_MAX, each_listed, path_of, repository_name

@@ -6,7 +6,7 @@ from itertools import islice
 
 from node.answers.departures import Leftover, LeftoverPage
 from node.answers.names import RenamePage
-from node.command.client import NodeSilent, get_pages
+from node.client.rest import NodeSilent, get_pages
 from node.command.doctor.check import Check, Statuses
 from node.command.output import CommandError
 

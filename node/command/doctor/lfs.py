@@ -5,7 +5,7 @@ from contextlib import closing, suppress
 from functools import partial
 
 from node.answers.repositories import MissingFilePage
-from node.command.client import Connection, NodeSilent, at_once, get
+from node.client.rest import Connection, NodeSilent, at_once, get
 from node.command.doctor.check import Check, Statuses, by_answer
 from node.command.local.home import Cluster, Home
 from node.command.output import CommandError

@@ -3,13 +3,13 @@
 import shlex
 from contextlib import suppress
 
-from node.command.client import NodeSilent, get, request
+from node.client import trust
+from node.client.rest import NodeSilent, get, request
 from node.command.cluster.status import REQUEST_TIMEOUT_S
 from node.command.doctor.check import Check, Statuses, is_here
 from node.command.doctor.clocks import details_withheld
 from node.command.doctor.symptoms import Symptom
 from node.command.local.home import Home
-from node.command.remote import trust
 from node.common.text.files import read_toml
 
 

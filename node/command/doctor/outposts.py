@@ -9,7 +9,7 @@ from functools import partial
 from shlex import quote
 
 from node.answers.outposts import OutpostInfo
-from node.command.client import NodeSilent, at_once
+from node.client.rest import NodeSilent, at_once
 from node.command.doctor.check import Check, Statuses
 from node.command.local.home import ClusterNode
 from node.command.output import CommandError

@@ -11,7 +11,7 @@ from typing import Annotated
 import typer
 from rich.console import Group
 
-from node.command.client import NodeSilent
+from node.client.rest import NodeSilent
 from node.command.cluster.availability import Availability
 from node.command.cluster.status import node_statuses
 from node.command.deploy import compose

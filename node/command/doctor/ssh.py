@@ -5,10 +5,10 @@ import os
 from urllib.parse import urlsplit
 
 from node.answers.nodes import Ssh
-from node.command.client import NodeSilent, at_once, get
+from node.client.rest import NodeSilent, at_once, get
+from node.client.urls import is_loopback
 from node.command.doctor.check import Check, Statuses, by_answer
 from node.command.local.home import ClusterNode
-from node.command.remote.urls import is_loopback
 
 TIMEOUT_S = 10.0
 

@@ -3,8 +3,8 @@
 from contextlib import suppress
 
 from node.answers.hooks import HookShown
+from node.client.rest import NodeSilent
 from node.command.access.hooks import covered, listed
-from node.command.client import NodeSilent
 from node.command.doctor.check import Check, Statuses, by_answer, grouped
 from node.command.output import CommandError, some
 from node.common.text.files import decode

@@ -15,7 +15,7 @@ from contextlib import suppress
 from dataclasses import dataclass
 
 from node.answers.history import HistoryAnswer, TransactionState
-from node.command.client import NodeSilent, get
+from node.client.rest import NodeSilent, get
 from node.command.drill.push import Pushed
 from node.command.drill.targets import Target
 

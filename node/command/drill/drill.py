@@ -25,7 +25,7 @@ import typer
 from rich.console import Group
 
 from node.answers.nodes import Health
-from node.command.client import NodeSilent, get, request
+from node.client.rest import NodeSilent, get, request
 from node.command.drill.interrupts import Interrupts
 from node.command.drill.proof import prove
 from node.command.drill.push import Pushed

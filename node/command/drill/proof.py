@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import Any
 
 from node.answers.repositories import Repository
-from node.command.client import LOCAL, get
+from node.client.rest import LOCAL, get
 from node.command.cluster.selfcheck import run_git
 from node.command.drill.doubts import NodeHistory
 from node.command.drill.push import Fate, Pushed

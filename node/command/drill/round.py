@@ -12,7 +12,7 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from node.answers.repositories import Replicas, ReplicaState, Repository
-from node.command.client import NodeSilent, get
+from node.client.rest import NodeSilent, get
 from node.command.drill.doubts import Doubts, PushInDoubt
 from node.command.drill.load import Lane
 from node.command.drill.push import Client, Fate, Pushed

@@ -14,7 +14,7 @@ from typing import Protocol
 
 import psutil
 
-from node.command.client import NodeSilent, request
+from node.client.rest import NodeSilent, request
 from node.command.local import processes
 from node.command.local.faults import kill_node, start_node
 from node.command.local.home import ClusterNode, Home

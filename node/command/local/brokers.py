@@ -21,7 +21,7 @@ from typing import Any, Protocol
 from urllib.parse import quote, urlsplit
 
 from node.answers import nodes as answers
-from node.command.client import NodeSilent, at_once, get
+from node.client.rest import NodeSilent, at_once, get
 from node.command.local import docker, regions, sockets
 from node.command.local.home import BrokerChoice, Cluster, ClusterNode, Home, write_private_text
 from node.command.local.rabbitmq import PrivateRabbitmq, RabbitmqRefused, server_script

@@ -11,7 +11,7 @@ import shlex
 from collections.abc import Mapping
 from urllib.parse import urlsplit
 
-from node.command import git
+from node.client import git
 from node.command.local.home import Cluster, Home
 from node.command.output import CommandError
 

@@ -35,8 +35,8 @@ from pathlib import Path
 from typing import Any
 from urllib.parse import urlsplit
 
+from node.client.urls import node_url
 from node.command.output import CommandError, Exit
-from node.command.remote.urls import node_url
 from node.common.platform.installation import Installation, installation_of, local
 from node.common.text.files import InvalidFile, read_json, read_toml
 from node.common.text.hosts import url_host

@@ -11,7 +11,7 @@ import sys
 from pathlib import Path
 from typing import Annotated, Any
 
-from node.command.client import NodeSilent
+from node.client.rest import NodeSilent
 from node.command.local import account, git_credentials
 from node.command.local.home import Home
 from node.command.options import From

@@ -19,7 +19,7 @@ import typer
 
 from broker.topology import OPERATOR
 from node.answers.members import ListedNodes
-from node.command.client import NodeSilent, at_once, get
+from node.client.rest import NodeSilent, at_once, get
 from node.command.cluster.selfcheck import selfcheck as run_selfcheck
 from node.command.cluster.waiting import WRITE_PROBE, why_not_ready
 from node.command.local import account, brokers, docker, grow, link, processes, regions, shared_keys, sockets

@@ -4,7 +4,7 @@ import time
 from collections.abc import Iterator
 
 from node.answers.recovery import Recovered
-from node.command.client import request
+from node.client.rest import request
 from node.command.output import CommandError, Exit, Output
 from node.command.repo.repositories import counted, repository_name
 

@@ -10,7 +10,7 @@ from typing import Annotated
 import typer
 
 from node.answers.recovery import RejoinPlan
-from node.command.client import request
+from node.client.rest import request
 from node.command.cluster.availability import Availability
 from node.command.cluster.waiting import DOCTOR, wait_serving
 from node.command.local.home import Home

@@ -13,7 +13,7 @@ import typer
 from node.access.records import ACCESS_REPOSITORY
 from node.answers.recovery import Damage, Repaired
 from node.answers.repositories import Replicas
-from node.command.client import NodeAnswer, get, refuse, request
+from node.client.rest import NodeAnswer, get, refuse, request
 from node.command.cluster.stored import stored
 from node.command.local.home import ClusterNode
 from node.command.options import Apply, ById, DefaultCluster, RepoName

@@ -17,7 +17,7 @@ from rich.console import Group
 from node.answers.nodes import Health
 from node.answers.recovery import Repaired, ScrubBegun, ScrubProgress
 from node.answers.repositories import Replicas
-from node.command.client import NodeSilent, at_once, first_alive, get, request
+from node.client.rest import NodeSilent, at_once, first_alive, get, request
 from node.command.cluster.stored import stored
 from node.command.local.home import ClusterNode
 from node.command.options import ById, WholeCluster

@@ -5,10 +5,10 @@ from pathlib import Path
 from urllib.parse import urlsplit
 
 from node.answers.nodes import Health
-from node.command.client import get, not_a_node, refuse
+from node.client.rest import get, not_a_node, refuse
+from node.client.urls import may_share_token
 from node.command.credential_store import CredentialStore
 from node.command.local.home import BrokerChoice, Cluster, ClusterNode, Home
-from node.command.remote.urls import may_share_token
 
 NO_FOLDER = Path("/nonexistent")
 

@@ -19,13 +19,13 @@ import typer
 
 from node.answers.access import WhoAmI
 from node.answers.nodes import Alive, Authorities
-from node.command.client import authorization, not_a_node, request
+from node.client import store, trust
+from node.client.rest import authorization, not_a_node, request
+from node.client.urls import is_loopback, node_url
 from node.command.credential_store import TOKEN_VARIABLE, clean_token
 from node.command.machine_node import MachineNode
 from node.command.options import From, NodeUrl, home_of
 from node.command.output import CommandError, Exit, Output
-from node.command.remote import store, trust
-from node.command.remote.urls import is_loopback, node_url
 from node.common.text.files import decode, read_limited
 
 

@@ -9,13 +9,13 @@ import typer
 from node.answers.outcomes import Deleted
 from node.answers.previews import DeletionPreview
 from node.answers.repositories import Repository
-from node.command.client import NodeSilent, get
+from node.client.rest import NodeSilent, get
+from node.client.writes import settled, show_notes, write
 from node.command.options import NodeUrl, Question, RepoName, always_ask
 from node.command.output import CommandError, Exit, Output
 from node.command.previews import DryRun, announce, preview_in, show_dry_run, size_text
 from node.command.repo.names import ALSO_DELETED, KINDS_OF_FILES, trashed
 from node.command.repo.repositories import counted, path_of, repository_name, stored_on
-from node.command.writes import settled, show_notes, write
 
 
 def delete(

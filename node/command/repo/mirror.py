@@ -13,15 +13,15 @@ from typing import Annotated
 import typer
 
 from node.answers.repositories import Repository
-from node.command.client import LOCAL, authorization, get
+from node.client import trust
+from node.client.rest import LOCAL, authorization, get
+from node.client.sending.local import LocalGitFailed, LocalRepository
 from node.command.options import ById, NodeUrl, RepoName
 from node.command.output import CommandError, Output
-from node.command.remote import trust
-from node.command.repo.importing.local import LocalGitFailed, LocalRepository
-from node.command.repo.importing.pointers import pointers_in
-from node.command.repo.importing.source import Remote
 from node.command.repo.mirror_files import download_all, report
 from node.command.repo.repositories import clone_url, format_in, path_of, repository_name
+from node.importing.pointers import pointers_in
+from node.importing.source import Remote
 from node.protocol.model.names import BadRepositoryName, RepositoryName
 
 

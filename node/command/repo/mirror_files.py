@@ -8,12 +8,12 @@ from contextlib import closing
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from node.command.client import BLOCK_BYTES, Connection, refuse
+from node.client.repeats import Repeats
+from node.client.rest import BLOCK_BYTES, Connection, refuse
 from node.command.lfs import PROGRESS_S, SILENCE_S
 from node.command.output import CommandError, Output, Progress
-from node.command.repeats import Repeats
-from node.command.repo.importing.pointers import Pointer
 from node.command.repo.repositories import counted
+from node.importing.pointers import Pointer
 
 DOWNLOADS_MAX = 4
 

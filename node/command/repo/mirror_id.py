@@ -8,14 +8,14 @@ import tempfile
 from contextlib import closing
 from pathlib import Path
 
-from node.command.backup.folder import Damaged, Folder, file_of, writing
-from node.command.backup.objects import objects_of
-from node.command.backup.source import Source
+from node.backup.folder import Damaged, Folder, file_of, writing
+from node.backup.objects import objects_of
+from node.backup.source import Source
+from node.client.sending.local import LocalRepository
 from node.command.output import CommandError, Exit, Output
-from node.command.repo.importing.local import LocalRepository
-from node.command.repo.importing.pointers import pointers_in
 from node.command.repo.mirror_files import NEVER_UPLOADED, Lack, report
 from node.command.repo.repositories import repository_name
+from node.importing.pointers import pointers_in
 from node.protocol.model.outpost_refs import visible
 from node.protocol.model.register import Register
 from node.service.read.incomplete import unfinished_command

@@ -6,8 +6,8 @@ from typing import Annotated
 import typer
 
 from node.answers.repositories import MissingFilePage
-from node.command.access.records import change
-from node.command.client import get
+from node.client.records import change
+from node.client.rest import get
 from node.command.options import NodeUrl
 from node.command.output import CommandError, Exit, Output, table
 from node.command.repo.repositories import UPLOAD_ADVICE, counted, each_listed, path_of, repository_name

@@ -6,12 +6,12 @@ from typing import Annotated
 import typer
 
 from node.answers.names import Named, Trashed, TrashPage, TrashSettings
-from node.command.client import get_pages
+from node.client.rest import get_pages
+from node.client.writes import settled, show_notes, write
 from node.command.options import ById, ClientUrl, NodeUrl, Question, RepoName, always_ask
 from node.command.output import CommandError, Exit, Output, table
 from node.command.previews import DryRun, announce, show_dry_run
 from node.command.repo.repositories import clone_url, counted, pages_of_owner, path_of, present_name, repository_name
-from node.command.writes import settled, show_notes, write
 from node.common.text.printable import printable
 
 TRASH = "/-/trash"

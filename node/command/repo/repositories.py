@@ -13,10 +13,10 @@ from rich.console import Group
 from node.answers.common import Page
 from node.answers.outcomes import CommittedChange, Created
 from node.answers.repositories import Listed, MissingFilePage, Replicas, Repository, RepositoryPage
-from node.command.client import Body, get
+from node.client.rest import Body, get
+from node.client.writes import settled, show_notes, write
 from node.command.options import ClientUrl, NodeUrl, RepoName
 from node.command.output import CommandError, Exit, Output, facts, table
-from node.command.writes import settled, show_notes, write
 from node.protocol.model.names import NameRefused, RepositoryName, check_owner
 from node.protocol.model.object_format import ObjectFormat
 

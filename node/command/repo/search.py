@@ -6,7 +6,7 @@ from urllib.parse import urlencode
 import typer
 
 from node.answers.repositories import SearchResult
-from node.command.client import request
+from node.client.rest import request
 from node.command.options import NodeUrl, RepoName
 from node.command.output import Output
 from node.command.repo.repositories import path_of, repository_name

@@ -3,7 +3,7 @@
 import msgspec
 
 from node.answers.repositories import Voters
-from node.command.client import get
+from node.client.rest import get
 from node.command.cluster.stored import stored
 from node.command.options import ById, NodeUrl, RepoName
 from node.command.output import Output

@@ -7,9 +7,9 @@ from typing import Any, Literal
 
 from node.access.hooks import ALL, Hook, hook_name
 from node.answers.hooks import HookShown
+from node.client.records import records
+from node.client.rest import NodeSilent, first_alive
 from node.command.access.hooks import listed
-from node.command.access.records import records
-from node.command.client import NodeSilent, first_alive
 from node.command.output import CommandError
 from node.command.rotation.holders import Survey
 from node.crypto.shared_keys import Kind, SharedKey

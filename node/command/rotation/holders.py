@@ -15,7 +15,7 @@ import msgspec
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
 from node.answers.members import NodeWelcome
-from node.command.client import NodeSilent, at_once, request
+from node.client.rest import NodeSilent, at_once, request
 from node.command.local.authority import CERTIFICATE, KEY
 from node.command.local.home import ClusterNode, Home, NoCluster
 from node.command.output import CommandError

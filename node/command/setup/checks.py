@@ -15,13 +15,13 @@ from urllib.parse import unquote, urlsplit
 
 from broker.check import BrokerUnfit, Obstacle, check_broker
 from broker.connection import address_of, split
-from node.command.client import Connection, NodeSilent
+from node.client.rest import Connection, NodeSilent
+from node.client.urls import is_loopback
 from node.command.deploy.machines import PROGRAM, UNITS, listen_host
 from node.command.doctor import clocks, disks, machine
 from node.command.doctor.check import Check
 from node.command.local import sockets
 from node.command.machine_node import system_path
-from node.command.remote.urls import is_loopback
 from node.command.setup import service
 from node.command.setup.plan import Founding, Joining, Plan
 from node.common.platform.listeners import open_listener

@@ -9,7 +9,7 @@ from urllib.parse import urlsplit
 import typer
 from cryptography import x509
 
-from node.command.client import NodeSilent, get
+from node.client.rest import NodeSilent, get
 from node.command.local import authority
 from node.command.local.home import write_private_text
 from node.command.local.settings_file import set_values

@@ -8,8 +8,8 @@ from typing import Annotated
 
 import typer
 
-from node.command.backup.folder import writing
-from node.command.backup.keys import save_schedule
+from node.backup.folder import writing
+from node.backup.keys import save_schedule
 from node.command.deploy.machines import PROGRAM
 from node.command.machine_node import as_owner_of, system_path
 from node.command.options import Confirm

@@ -12,8 +12,8 @@ from typing import Annotated
 
 import typer
 
-from node.command.backup.folder import Damaged, reading
-from node.command.backup.keys import saved_keys, shared_by
+from node.backup.folder import Damaged, reading
+from node.backup.keys import saved_keys, shared_by
 from node.command.deploy.machines import UNIT_FILE, UNITS
 from node.command.doctor.check import Check
 from node.command.machine_node import MachineNode, as_owner_of, system_path

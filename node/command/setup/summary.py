@@ -8,15 +8,15 @@ from cryptography.hazmat.primitives.serialization import Encoding
 
 from node.answers.access import AccessPage
 from node.answers.nodes import Ssh
+from node.client.records import change
+from node.client.rest import get
+from node.client.trust import fingerprint_of
 from node.command.access import tokens
-from node.command.access.records import change
-from node.command.client import get
 from node.command.cluster.copies import copies_of
 from node.command.cluster.nodes import survey
 from node.command.local import authority
 from node.command.local.home import ClusterNode
 from node.command.output import Output
-from node.command.remote.trust import fingerprint_of
 from node.command.setup.folder import Record
 from node.command.setup.restoring import Invited
 from node.common.platform.installation import NODE_FOLDER

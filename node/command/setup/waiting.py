@@ -6,7 +6,7 @@ from contextlib import suppress
 
 from node.answers.nodes import Health
 from node.answers.recovery import RejoinPlan
-from node.command.client import NodeSilent, get, request
+from node.client.rest import NodeSilent, get, request
 from node.command.cluster.availability import Availability
 from node.command.cluster.nodes import JOIN_TIMEOUT_S, survey
 from node.command.cluster.waiting import why_not_ready

@@ -16,7 +16,7 @@ from unittest.mock import patch
 import pytest
 import urllib3
 
-from node.command.client import request
+from node.client.rest import request
 from node.command.local.sockets import connects, free_ports
 from node.storage.git.process import version_of
 from tests import ROOT

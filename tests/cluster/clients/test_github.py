@@ -16,7 +16,7 @@ from github import Auth, BadCredentialsException, Github, InputGitAuthor, InputG
 
 from api.github.app import ROUTES
 from api.github.settings.routes import ROUTES as SETTINGS
-from node.command.client import request
+from node.client.rest import request
 from tests import ROOT
 from tests.longruns.clients import counter
 from tests.support.cluster.harness import run

@@ -12,7 +12,7 @@ from urllib.request import ProxyHandler, build_opener
 
 import pytest
 
-from node.command.client import request
+from node.client.rest import request
 from node.command.local.home import METRICS_ABOVE
 from node.command.output import Exit
 from tests import ROOT

@@ -8,7 +8,7 @@ from urllib.request import urlopen
 
 import pytest
 
-from node.command.client import request
+from node.client.rest import request
 from tests.support.cluster.harness import NODES, PATIENCE_S, Cluster, Work, git
 from tests.support.cluster.over_ssh import SshCluster
 from tests.support.values.lfs import FILTER, file_of

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from node.command.client import NodeSilent, get
+from node.client.rest import NodeSilent, get
 from tests import ROOT
 from tests.cluster.operations.test_machines import Machines
 from tests.support.cluster.harness import git

@@ -8,7 +8,7 @@ from urllib.parse import parse_qs
 import pytest
 from githubkit.webhooks import verify
 
-from node.command.client import request
+from node.client.rest import request
 from node.command.local import git_credentials
 from node.command.local.home import Home
 from tests import ROOT

@@ -12,7 +12,7 @@ from typing import Any
 
 import pytest
 
-from node.command.client import NodeSilent, get
+from node.client.rest import NodeSilent, get
 from node.command.local import processes
 from node.command.local.home import Home
 from tests.support.cluster.harness import Cluster, Work, free_port_range

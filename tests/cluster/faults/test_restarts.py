@@ -13,7 +13,7 @@ from threading import Event
 
 import pytest
 
-from node.command.client import acting_with
+from node.client.rest import acting_with
 from node.command.cluster import nodes
 from node.command.credential_store import CredentialStore
 from node.command.local import git_credentials, processes, sockets

@@ -6,7 +6,7 @@ from contextlib import closing
 
 import pytest
 
-from node.command.client import acting_with
+from node.client.rest import acting_with
 from node.command.credential_store import CredentialStore
 from node.command.local.home import Home
 from node.command.output import Exit

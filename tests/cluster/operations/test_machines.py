@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 from node.__main__ import main
-from node.command.client import NodeSilent, get, request
+from node.client.rest import NodeSilent, get, request
 from node.command.cluster.status import status
 from node.command.deploy.machines import init_machines
 from node.command.local.home import Home

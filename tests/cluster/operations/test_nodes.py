@@ -8,13 +8,13 @@ from contextlib import ExitStack, closing
 import pytest
 
 from node.__main__ import main
-from node.command.client import acting_with
+from node.client.rest import acting_with
+from node.client.trust import trusting
 from node.command.cluster import nodes
 from node.command.credential_store import CredentialStore
 from node.command.deploy.machines import init_machines
 from node.command.local import sockets
 from node.command.local.home import Home
-from node.command.remote.trust import trusting
 from tests.support.cluster.harness import Cluster, free_port_range
 from tests.support.fakes.command_cluster import Recorder
 from tests.support.waiting import wait

@@ -8,8 +8,8 @@ from urllib.request import Request, urlopen
 
 import pytest
 
+from node.client.rest import LOCAL, get, request
 from node.command.access import settings
-from node.command.client import LOCAL, get, request
 from node.command.local.home import SSH_ABOVE
 from node.command.output import Output
 from tests.longruns.regions.bounded import bounded

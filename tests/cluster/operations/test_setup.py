@@ -15,9 +15,9 @@ from urllib.request import urlopen
 
 import pytest
 
+from node.client.sending.local import LocalRepository
 from node.command.deploy import join
 from node.command.machine_node import as_owner_of
-from node.command.repo.importing.local import LocalRepository
 from node.command.setup import service, summary, waiting
 from node.common.platform.operator_files import SAVED
 from node.protocol.model.object_format import ObjectFormat

@@ -13,9 +13,9 @@ import pytest
 
 from node.__main__ import main
 from node.access.operators import credential
-from node.command import client
+from node.client import rest as client
+from node.client.rest import acting_with
 from node.command import credential_store as wallet
-from node.command.client import acting_with
 from node.command.cluster.selfcheck import run_git
 from node.command.credential_store import CredentialStore
 from node.command.local import git_credentials

@@ -9,16 +9,17 @@ from functools import partial
 
 import pytest
 
-from node.command.access import records, transfer, users
-from node.command.backup.backup import backup
-from node.command.backup.verify import verify
-from node.command.client import get
+from node.backup.backup import backup
+from node.backup.verify import verify
+from node.client import records, store
+from node.client.rest import get
+from node.client.sending import ref_batches
+from node.command.access import transfer, users
 from node.command.output import CommandError
-from node.command.remote import login, store
+from node.command.remote import login
 from node.command.repo import deletion, names
 from node.command.repo import repositories as repos
-from node.command.repo.importing import ref_batches
-from node.command.repo.importing.importing import import_
+from node.command.repo.imports import import_
 from tests.support.fakes.command_cluster import Recorder
 from tests.support.in_process.operated import operated
 from tests.support.interruptions import killed_at_each_step, killed_before

@@ -10,7 +10,7 @@ from types import SimpleNamespace
 import pytest
 from structlog.testing import capture_logs
 
-from node.command.client import acting_with
+from node.client.rest import acting_with
 from node.command.recovery import dataloss
 from node.command.recovery.journals import copied
 from node.storage.journal.journal import SqliteJournal
@@ -33,9 +33,9 @@ LIMITS = {
     "node.command.repo.repositories.LONG_PAGE": 2,
     "node.command.repo.repositories.LIST_MAX": 2,
     "node.command.recovery.verify.LONG_PAGE": 2,
-    "node.command.disk_map.PAGE": 2,
-    "node.command.disk_lists.PAGE": 8,
-    "node.command.backup.source.IN_MEMORY_BYTES_MAX": 100,
+    "node.client.disk_map.PAGE": 2,
+    "node.client.disk_lists.PAGE": 8,
+    "node.backup.source.IN_MEMORY_BYTES_MAX": 100,
     "node.protocol.recovery.snapshot.REFS_PER_PAGE": 4,
     "api.rest.operations.snapshots.REFS_PER_PAGE": 4,
     "api.github.listing.CURSOR_FROM": 2,

@@ -7,7 +7,7 @@ from types import SimpleNamespace
 import pytest
 from structlog.testing import capture_logs
 
-from node.command.client import acting_with
+from node.client.rest import acting_with
 from node.command.local.home import ClusterNode
 from node.command.recovery.dataloss import _stored_refs
 from tests.support.cluster.harness import git

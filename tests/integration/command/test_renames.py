@@ -6,7 +6,7 @@ from dataclasses import dataclass
 
 import pytest
 
-from node.command.client import acting_with
+from node.client.rest import acting_with
 from node.command.doctor import leftovers
 from node.service.repositories import owner_renames
 from tests.support.github import Api

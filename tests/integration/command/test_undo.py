@@ -4,7 +4,7 @@ from itertools import count
 
 import pytest
 
-from node.command.client import request
+from node.client.rest import request
 from node.command.output import CommandError
 from node.command.repo import undo
 from node.service.write import undo as service

@@ -8,7 +8,7 @@ from types import SimpleNamespace
 from unittest.mock import patch
 
 from node.access import operators
-from node.command.client import acting_with
+from node.client.rest import acting_with
 from node.command.cluster.status import node_status
 from node.command.doctor import outposts
 from node.command.local.home import ClusterNode

@@ -13,8 +13,8 @@ from pathlib import Path
 import pytest
 from structlog.testing import capture_logs
 
+from node.client.sending.local import LocalRepository
 from node.command.cluster import selfcheck
-from node.command.repo.importing.local import LocalRepository
 from node.maintenance.housekeeping import obsolete_packs, pack_scheduler
 from node.protocol.model.object_format import ObjectFormat
 from node.replica import applier

@@ -17,7 +17,7 @@ import typer.main
 from api.git.pkt import FLUSH_PKT, pkt
 from node.__main__ import main
 from node.access.packs import packed
-from node.command import client
+from node.client import rest as client
 from node.command.credential_store import CredentialStore
 from node.command.local import processes
 from node.protocol.model.ids import ZERO_OID

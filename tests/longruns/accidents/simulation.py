@@ -26,13 +26,13 @@ from api.forwarding.upstream import Upstream
 from api.git import receive_pack
 from api.git.smart_http import SmartHttp
 from api.server import middleware
-from node.command import client
+from node.client import rest as client
+from node.client import trust
 from node.command.cluster import waiting
 from node.command.doctor import disks
 from node.command.doctor import machine as machine_checks
 from node.command.local import account, link, processes, sockets, up
 from node.command.local.link_files import direction_name
-from node.command.remote import trust
 from node.crypto.keys import KeyRefused
 from node.ports.errors import NodeError, PeerUnreachable
 from tests.longruns.accidents.determinism import NumberedTask

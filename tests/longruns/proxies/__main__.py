@@ -21,7 +21,7 @@ from pathlib import Path
 from threading import Event
 from urllib.parse import urlsplit
 
-from node.command.client import NodeSilent, get, request
+from node.client.rest import NodeSilent, get, request
 from node.command.local.sockets import free_ports
 from tests.cluster.operations.test_machines import Machines
 from tests.longruns.proxies.client import PROTECTED, Client

@@ -10,7 +10,7 @@ from contextlib import suppress
 from dataclasses import dataclass
 from datetime import UTC, datetime
 
-from node.command.client import NodeSilent, request
+from node.client.rest import NodeSilent, request
 from node.command.local.home import ClusterNode
 from tests.longruns.nemesis.history import ZERO
 from tests.longruns.regions.chain import Chain

@@ -10,7 +10,7 @@ import tempfile
 import time
 from pathlib import Path
 
-from node.command.client import get
+from node.client.rest import get
 from node.command.local.home import ClusterNode
 from tests.support.cluster.harness import git
 from tests.support.regions.deployment import Deployment

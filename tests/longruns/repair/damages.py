@@ -30,7 +30,7 @@ from dataclasses import asdict, dataclass, field
 from pathlib import Path
 from typing import Any
 
-from node.command.client import request
+from node.client.rest import request
 from tests.support.cluster.harness import NODES, Cluster, Work, git
 from tests.support.cluster.remote import Branch, Remote
 from tests.support.values.git import LARGE_BYTES

@@ -5,12 +5,13 @@ from node.access import log, protect
 from node.access.departure.survey import Survey
 from node.access.reporters import Listed, is_listed
 from node.access.state import AccessState
+from node.backup.owners import Owners
+from node.backup.rights import Rights
 from node.catalog import repository_edits, wiki_edits
-from node.command.access import groups, records, transfer, users
+from node.client import records
+from node.command.access import groups, transfer, users
 from node.command.access import protect as protect_command
 from node.command.audit import audit
-from node.command.backup.owners import Owners
-from node.command.backup.rights import Rights
 from node.command.repo import names as repository_names
 from node.service.admin import access_edits
 from node.service.departures.departures import Departures

@@ -28,7 +28,7 @@ from unittest.mock import patch
 
 import psutil
 
-from node.command.client import NodeAnswer, NodeSilent, request
+from node.client.rest import NodeAnswer, NodeSilent, request
 from node.command.local import docker
 from node.command.local.home import METRICS_ABOVE, SSH_ABOVE
 from tests.support.cluster.fork_server import COMMAND, ForkServer

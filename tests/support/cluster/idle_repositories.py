@@ -24,7 +24,7 @@ from tempfile import TemporaryDirectory
 from node.access.records import ACCESS_REPOSITORY
 from node.catalog.index import terms_of
 from node.catalog.repositories import ENTRY_PREFIX, Entry, Listing, entry_tag, stays_on_disk
-from node.command.client import request
+from node.client.rest import request
 from node.command.drill.push import ZERO, commit
 from node.config import Config
 from node.crypto.keys import Keyring, public_text, read_private

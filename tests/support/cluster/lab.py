@@ -17,7 +17,7 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Any, Literal
 
-from node.command.client import LOCAL, NodeSilent, acting_with, request
+from node.client.rest import LOCAL, NodeSilent, acting_with, request
 from node.command.cluster.waiting import why_not_ready
 from node.command.credential_store import CredentialStore
 from node.command.drill.doubts import NodeHistory

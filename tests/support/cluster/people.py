@@ -11,7 +11,7 @@ import msgspec
 
 from node.access.records import User
 from node.access.tokens import Token, new_secret, sha256_of
-from node.command.client import request
+from node.client.rest import request
 from tests.support.cluster.harness import Ran, git
 from tests.support.cluster.lab import Lab
 

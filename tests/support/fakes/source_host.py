@@ -7,7 +7,7 @@ from contextlib import asynccontextmanager
 from urllib.parse import quote
 
 from node.command.local.git_credentials import environment
-from node.command.repo.importing.hosts.api import SourceApi
+from node.importing.hosts.api import SourceApi
 from tests.support.cluster.harness import Work
 from tests.support.fakes.canned_server import Server, answering
 from tests.support.in_process.site import site

@@ -10,7 +10,7 @@ from structlog.testing import capture_logs
 
 from api.server.server import listen, serve
 from node.__main__ import main
-from node.command.client import request
+from node.client.rest import request
 from tests.support.in_process.runtime import A
 
 

@@ -11,7 +11,7 @@ from itertools import count
 from pathlib import Path
 from unittest.mock import patch
 
-from node.command.client import acting_with, get, request
+from node.client.rest import acting_with, get, request
 from node.command.credential_store import CredentialStore
 from node.command.local import git_credentials, link, processes
 from node.command.local.down import down

@@ -1,6 +1,6 @@
 """Tests the commands that ``doctor`` prints for nodes that have moved."""
 
-from node.command.client import NodeAnswer, NodeSilent
+from node.client.rest import NodeAnswer, NodeSilent
 from node.command.doctor import network
 from node.command.local.home import ClusterNode, Home
 

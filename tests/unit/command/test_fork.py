@@ -2,7 +2,7 @@
 
 import pytest
 
-from node.command.client import NodeAnswer
+from node.client.rest import NodeAnswer
 from node.command.output import CommandError, Output
 from node.command.repo import repositories as repos
 

@@ -8,24 +8,24 @@ import msgspec
 import pytest
 
 from node.access.records import ACCESS_REPOSITORY
+from node.backup.folder import Backup, Saved, backup_file, file_of, writing
+from node.backup.objects import objects_of
+from node.backup.proof import value_in
+from node.backup.prune import remove_old
+from node.backup.verify import verify
 from node.catalog.repositories import entry_tag
-from node.command.backup.folder import Backup, Saved, backup_file, file_of, writing
-from node.command.backup.objects import objects_of
-from node.command.backup.proof import value_in
-from node.command.backup.prune import remove_old
-from node.command.backup.verify import verify
-from node.command.disk_map import DiskMap, TemporaryFileFailed
+from node.client.disk_map import DiskMap, TemporaryFileFailed
 from node.command.local.home import ClusterNode
 from node.command.output import CommandError, Output, json_pieces
 from node.command.recovery import dataloss
 from node.command.recovery.dataloss import Holding, Source
 from node.protocol.model.refs import Ref, RefTable
 from node.protocol.recovery.catch_up import HistoryRefused
-from tests.unit.command.backup.test_folder import NAME, SIGNERS, snapshot
+from tests.unit.backup.test_folder import NAME, SIGNERS, snapshot
 
 
 def test_a_disk_map_iterates_in_order_even_if_modified_between_pages(monkeypatch):
-    monkeypatch.setattr("node.command.disk_map.PAGE", 2)
+    monkeypatch.setattr("node.client.disk_map.PAGE", 2)
     numbers = DiskMap(int, zip("edcba", range(5), strict=True))
     assert (numbers["a"], numbers.get("z")) == (4, None)
     numbers["z"] = 9

@@ -5,7 +5,7 @@ from typing import Any
 
 import pytest
 
-from node.command.client import NodeAnswer
+from node.client.rest import NodeAnswer
 from node.command.output import CommandError, Exit, Output
 from node.command.recovery import repair as command
 from tests.support.exits import refused

@@ -7,7 +7,8 @@ from typing import Any
 
 import pytest
 
-from node.command import client, writes
+from node.client import rest as client
+from node.client import writes
 from node.command.cluster import transactions
 from node.command.local.sockets import free_ports
 from node.command.output import Exit

@@ -20,7 +20,7 @@ from cryptography.hazmat.primitives.serialization import load_pem_private_key, l
 
 from node.__main__ import main
 from node.catalog.nodes import NodeRecord
-from node.command.client import NodeAnswer, NodeSilent
+from node.client.rest import NodeAnswer, NodeSilent
 from node.command.deploy.compose import FOLDER
 from node.command.deploy.helm import init_helm
 from node.command.deploy.machines import init_machines

@@ -6,8 +6,8 @@ import ssl
 import pytest
 from cryptography.hazmat.primitives.serialization import Encoding
 
+from node.client import trust
 from node.command.deploy.join import read_invitation
-from node.command.remote import trust
 from node.command.setup.plan import with_broker_password
 from node.crypto.authority import Authority
 from node.crypto.certificates import issued_by_cluster

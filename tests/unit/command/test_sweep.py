@@ -4,7 +4,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from node.command.client import NodeAnswer
+from node.client.rest import NodeAnswer
 from node.command.output import Output
 from node.command.repo import sweep
 

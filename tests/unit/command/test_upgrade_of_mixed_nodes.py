@@ -4,7 +4,7 @@ import json
 
 import pytest
 
-from node.command.client import NodeAnswer
+from node.client.rest import NodeAnswer
 from node.command.cluster import upgrade
 from node.command.output import CommandError, Output
 from node.protocol.levels import HIGHEST

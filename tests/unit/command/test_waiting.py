@@ -6,7 +6,7 @@ from unittest.mock import Mock, patch
 
 import pytest
 
-from node.command.client import NodeAnswer
+from node.client.rest import NodeAnswer
 from node.command.cluster import waiting
 from node.command.output import Exit
 from tests.support.exits import refused

@@ -2,8 +2,8 @@
 
 import pytest
 
+from node.backup.hooks import fits, for_new_cluster
 from node.command.access.transfer import as_migrated
-from node.command.backup.hooks import fits, for_new_cluster
 
 TRASHED = {"name": "acme/old", "version": 7}
 

@@ -11,7 +11,7 @@ import pytest
 from structlog.testing import capture_logs
 
 from api.server.middleware import as_problem
-from node.command.backup.source import Source
+from node.backup.source import Source
 from node.maintenance.housekeeping import pack_scheduler
 from node.membership.upgrade import UpgradeRefused
 from node.placement.moves import rebalancer

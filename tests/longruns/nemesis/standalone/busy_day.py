@@ -26,7 +26,7 @@ from itertools import compress, count, cycle
 from pathlib import Path
 from typing import Any
 
-from node.command.client import NodeSilent
+from node.client.rest import NodeSilent
 from node.command.drill.load import Lane
 from node.command.drill.push import ZERO, Client, Fate, Pushed, commit
 from tests.support.cluster.harness import NODES, Cluster, git

@@ -23,7 +23,7 @@ from typing import Any
 
 from standardwebhooks import Webhook, WebhookVerificationError
 
-from node.command.client import NodeSilent, request
+from node.client.rest import NodeSilent, request
 from node.command.drill.push import ZERO, Fate, commit
 from node.hooks.receivers import ANSWER_S
 from node.protocol.model.ids import NodeId, RepoId

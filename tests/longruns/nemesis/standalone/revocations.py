@@ -21,7 +21,7 @@ from dataclasses import dataclass, field
 from http.client import HTTPConnection, HTTPException
 from typing import Any
 
-from node.command.client import NodeSilent, request
+from node.client.rest import NodeSilent, request
 from node.command.drill.push import CAPABILITIES, ZERO, Fate, commit, meaning
 from node.command.local import processes
 from tests.support.cluster.lab import Lab, lab

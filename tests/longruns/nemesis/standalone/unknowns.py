@@ -23,7 +23,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from itertools import count, cycle
 
-from node.command.client import get
+from node.client.rest import get
 from node.command.drill.push import ZERO, Fate, Pushed, commit
 from tests.support.cluster.lab import Lab, lab
 from tests.support.waiting import wait

@@ -22,7 +22,7 @@ from hashlib import file_digest
 from http.client import HTTPException
 from itertools import cycle
 
-from node.command.client import connection_to
+from node.client.rest import connection_to
 from node.protocol.model.lfs import LargeFile
 from tests.support.cluster.lab import Lab, lab
 from tests.support.fakes.s3 import Bucket, bucket

@@ -11,11 +11,12 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from node.access.edit import merged
-from node.command.access import departure, groups, jobs, links, log, protect, records, settings, tokens, transfer, users
+from node.client import records
+from node.client.records import change
+from node.client.rest import NodeSilent, acting_with
+from node.command.access import departure, groups, jobs, links, log, protect, settings, tokens, transfer, users
 from node.command.access.departure import Choices
-from node.command.access.records import change
 from node.command.access.tokens import Holder, whose
-from node.command.client import NodeSilent, acting_with
 from node.command.output import Exit, Output
 from tests.support.exits import refused
 from tests.support.fakes.access_node import AccessNode

@@ -1,0 +1,340 @@
+"""``gitquorum backup``: saves a snapshot of each repository, along with the packs and large files that the folder lacks.
+
+Each repository is captured at its own point in time. The access records are read before and after the repositories. If a
+record changed in between, its repository is read again. Thus refs are never saved with another repository's access rights.
+
+Repositories are saved by id, with the names that they had in the last read of the access records. The trash is left out.
+An outpost is read before its home, so a push that is forwarded home in the meantime is in at least one of the two snapshots.
+
+If a repository cannot be read, the others are still saved. The backup lists it as missed, and the command fails.
+
+If the cluster has lost history that an earlier backup has, the backup is still made, so that new pushes are safe too. It lists
+the earlier backup as the only copy (``losses.py``), and the command fails.
+
+Every large file that a backup lacks is listed. The command fails if the cluster has lost the file. It only warns if the
+file was never uploaded, because the backup is then as complete as the cluster.
+"""
+
+import shutil
+from collections.abc import Collection, Mapping
+from contextlib import closing, suppress
+from dataclasses import replace
+from datetime import UTC, datetime
+from itertools import chain, filterfalse
+from pathlib import Path
+from typing import Annotated, Any
+
+import typer
+
+from node.access.records import ACCESS_REPOSITORY, tag_of
+from node.backup.folder import Backup, Creation, Damaged, Folder, Saved, writing
+from node.backup.identity import is_from
+from node.backup.keys import as_backup_owner, keys_at, record_good_backup, save_keys
+from node.backup.losses import LOST, Losses
+from node.backup.objects import lists_in, reached_files, unlisted_pointers
+from node.backup.proof import saved_value
+from node.backup.prune import Pruned, notices, remove_old
+from node.backup.retention import Protected
+from node.backup.source import Source
+from node.catalog.references import reference_in
+from node.catalog.repositories import Lists, key_of
+from node.client.disk_map import DiskMap, TemporaryFileFailed, disk_set
+from node.command.local.home import Home
+from node.command.options import BackupFolder, NodeUrl
+from node.command.output import CommandError, Exit, Output, Progress, megabytes
+from node.crypto.invitations import Welcome
+from node.protocol.model.ids import Digest, RepoId
+from node.protocol.model.register import Register
+from node.service.read.incomplete import unfinished_command
+
+SNAPSHOTS_MAX = 20
+"""How many snapshots to try for a repository whose packs are replaced while they are copied."""
+ROUNDS_MAX = 5
+"""The maximum number of passes over repositories whose access records keep changing."""
+FILES_SHOWN = 10
+MISSED_IN_A_ROW_MAX = 10
+"""This many failures in a row indicate a problem with the node or the cluster rather than with the repositories."""
+
+
+def make(
+    url: NodeUrl,
+    path: BackupFolder,
+    keep: Annotated[int | None, typer.Option(min=1, metavar="N", help="Then remove old backups, as backup prune does.")],
+    output: Output,
+    home: Home,
+    *,
+    with_keys: Annotated[
+        bool,
+        typer.Option("--with-keys", help="On a node's machine: also save the shared keys and settings, for setup --restore."),
+    ] = False,
+) -> None:
+    """Back up a running cluster. Copies only data that is not yet in the folder. The word "make" is optional."""
+    keys = keys_at(home, url) if with_keys else None
+    with as_backup_owner(home, path):
+        backup(url, path, keep, output, keys)
+    record_good_backup(home, path)
+
+
+def backup(url: str, path: Path, keep: int | None, output: Output, keys: Welcome | None = None) -> dict[str, Any]:
+    """Makes a backup, and returns its summary. Raises ``CommandError`` if it lacks anything."""
+    with closing(Source(url)) as source, writing(path) as folder:
+        run = Run(source, folder, _latest(source, folder, output), output)
+        if keys:
+            save_keys(path, keys)
+        made = run.everything()
+        only_copies = Losses(source, folder, made, run.never_uploaded).find()
+        number = folder.add(replace(made, cluster_id=source.cluster_id, only_copies=only_copies), source.level())
+        try:
+            pruned = remove_old(folder, keep) if keep and not made.missed else Pruned()
+        except (CommandError, TemporaryFileFailed) as error:
+            raise CommandError(f"backup {number} is complete, but no old backup was removed: {error}") from error
+    result = {
+        "folder": str(path),
+        "number": number,
+        "at": made.at,
+        "repositories": len(made.repositories),
+        "packs_copied": run.packs,
+        "large_files_copied": run.files,
+        "bytes_copied": run.size_bytes,
+        "missed": made.missed,
+        "removed": pruned.removed,
+        "protected": [each.as_json() for each in pruned.protected],
+        "last_copies": pruned.last_copies,
+        "only_copies": [{"number": each.number, "repository": each.name, "reason": each.reason} for each in only_copies],
+        "unfinished": sorted(map(made.key_of, run.unfinished)),
+        "large_files_lacking": [
+            {"repository": made.key_of(name), "sha256": sha256, "path": at, "reason": reason}
+            for reason, lacking in (("unavailable", run.incomplete), ("never uploaded", run.never_uploaded))
+            for name, files in sorted(lacking.items())
+            for sha256, at in sorted(files.items())
+        ],
+    }
+    told = f"backup {number} in {path}: {made.contents}; {run.packs} new packs"
+    if run.files:
+        told += f", {run.files} new large files"
+    told += f", {megabytes(run.size_bytes)}"
+    if pruned.removed:
+        told += f"; {len(pruned.removed)} old backups removed"
+    if lacking := sum(map(len, (*run.incomplete.values(), *run.never_uploaded.values()))):
+        told += f"; large files that it lacks: {lacking}"
+    protected = dict.fromkeys((*map(Protected.of, only_copies), *pruned.protected))
+    lines = [told, *notices(folder, protected, pruned.last_copies)]
+    output.result(result, "\n".join(lines))
+    if lost := [each for each in only_copies if each.reason in LOST]:
+        raise CommandError(
+            f"saved backup {number}, but this cluster has lost changes to {lost[0].name} that are in backup {lost[0].number}; "
+            f"run: gitquorum restore {folder.quoted}",
+            Exit.USAGE,
+        )
+    if made.missed:
+        raise CommandError(f"backup {number} missed {len(made.missed)} repositories: run the backup again with another --node")
+    if run.incomplete:
+        incomplete = ", ".join(map(run.reference, sorted(run.incomplete)))
+        raise CommandError(f"backup {number} lacks large files of {incomplete}: see 'Lost files' in docs/use/large-files.md")
+    if run.unsearched:
+        unsearched = ", ".join(map(run.reference, sorted(run.unsearched)))
+        raise CommandError(f"git cannot read {unsearched} in backup {number}; run: gitquorum backup verify {folder.quoted}")
+    return result
+
+
+def _latest(source: Source, folder: Folder, output: Output) -> Mapping[RepoId, Saved]:
+    """Returns the repositories of the newest readable backup. Raises ``CommandError`` if it is from another cluster."""
+    for number in reversed(folder.numbers()):
+        try:
+            latest = folder.backup(number)
+        except Damaged as error:
+            output.warning(f"{error}; check the folder with: gitquorum backup verify {folder.quoted}")
+            continue
+        if latest.repositories and not is_from(folder, latest, source):
+            raise CommandError(
+                f"{folder.path} has repositories that this cluster never had. A new or different cluster needs a new folder "
+                f"for its backups. If it has lost data and is not restored yet, run: gitquorum restore {folder.quoted}",
+                Exit.USAGE,
+            )
+        return latest.repositories
+    return {}
+
+
+class Run:
+    """One backup in progress. Only one snapshot is in memory at a time. The per-repository entries are stored on disk."""
+
+    def __init__(self, source: Source, folder: Folder, before: Mapping[RepoId, Saved], output: Output) -> None:
+        self.packs = self.files = self.size_bytes = 0
+        self.unfinished: set[RepoId] = set()
+        """The repositories that were saved while they were half restored or half imported."""
+        self.incomplete: dict[RepoId, Mapping[Digest, str | None]] = {}
+        """For each saved repository, the listed large files that could not be downloaded. Their paths are not recorded."""
+        self.never_uploaded: dict[RepoId, Mapping[Digest, str | None]] = {}
+        """Maps each saved repository to its large files that were never uploaded. One referring path is stored per file."""
+        self.unsearched: set[RepoId] = set()
+        """Repositories whose saved packs could not be searched for pointers."""
+        self._source = source
+        self._folder = folder
+        self._output = output
+        self._progress = Progress(output)
+        self._saved = DiskMap(Saved, before.items())
+        self._missed: dict[RepoId, str] = {}
+        self._lists, self._lists_version = Lists(), 0
+
+    def everything(self) -> Backup:
+        at = datetime.now(UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
+        names = disk_set(self._source.repositories())
+        for lost in (key for key in self._saved if key not in names):
+            del self._saved[lost]
+        names.pop(ACCESS_REPOSITORY.key, None)
+        due = names
+        version = self._save_rights()
+        for _ in range(ROUNDS_MAX):
+            self._save_all(due)
+            since, version = version, self._save_rights()
+            changes = self._source.changes(ACCESS_REPOSITORY.key, since, version)
+            moved = {update.ref for change in changes for request in change.requests for update in request.updates}
+            relisted = {key: listing for key in map(key_of, moved) if key and (listing := self._lists.get(key))}
+            successors = [key for key, listing in relisted.items() if listing.follows in names]
+            names.update(dict.fromkeys(successors, True))
+            examined = names if moved else ()
+            due = disk_set(name for name in examined if name in relisted or tag_of(self._lists.subject(name)) in moved)
+            if not due:
+                break
+            due.update({home: True for home in map(self._lists.home_id, due) if home in names})
+        for name in due:
+            self._output.warning(
+                f"the rights of {self._lists.name_of(name)} keep changing: a restore of this backup leaves them out"
+            )
+        unsure = tuple(sorted({*due, *self._missed}))
+        lists = self._lists
+        saved = DiskMap(Saved, ((key, each) for key, each in self._saved.items() if self._is_wanted(key)))
+        named = DiskMap(str, ((key, lists.name_of(key)) for key in chain(saved, unsure) if lists.get(key)))
+        outposts = {key: (lists.home_id(key), outpost.region) for key in saved if (outpost := lists.outpost(key))}
+        return Backup(at, self._source.signers, saved, self._missed, unsure, named, outposts)
+
+    def reference(self, repository: RepoId) -> str:
+        return reference_in(self._lists, repository)
+
+    def _is_wanted(self, key: RepoId) -> bool:
+        return self._lists.is_live(self._lists.home_id(key) if self._lists.outpost(key) else key)
+
+    def _save_rights(self) -> int:
+        self._save(ACCESS_REPOSITORY.key)
+        if (saved := self._saved.get(ACCESS_REPOSITORY.key)) and saved.position.version != self._lists_version:
+            try:
+                self._lists = lists_in(
+                    self._folder, saved, saved_value(self._folder, ACCESS_REPOSITORY.key, saved, self._source.signers)
+                )
+            except Damaged as error:
+                raise CommandError(f"{error}; remove the file from {self._folder.path}, and run the backup again") from error
+            self._lists_version = saved.position.version
+        return self._lists_version
+
+    def _save_all(self, names: Collection[RepoId]) -> None:
+        total, in_a_row = len(names), 0
+        for done, name in enumerate(chain(filter(self._lists.outpost, names), filterfalse(self._lists.outpost, names))):
+            self._progress.report(f"{done} of {total} repositories")
+            try:
+                self._save(name)
+            except CommandError as error:
+                in_a_row += not self._lists.outpost(name)  # do not count outposts, as their region may be cut off
+                if in_a_row == MISSED_IN_A_ROW_MAX or error.code is Exit.USAGE:
+                    raise
+                self._output.warning(f"missed {error}")
+                self._missed[name] = str(error)
+            else:
+                in_a_row = 0
+                self._missed.pop(name, None)
+
+    def _save(self, name: RepoId) -> None:
+        """Saves one repository. If a pack is gone, retries with a newer snapshot and reuses the packs already copied."""
+        before, failed = self._saved.get(name), None
+        self.incomplete.pop(name, None)
+        self.never_uploaded.pop(name, None)
+        self.unsearched.discard(name)
+        had = None
+        if before:
+            with suppress(Damaged):  # a damaged snapshot is copied again
+                had = saved_value(self._folder, name, before, self._source.signers)
+        for _ in range(SNAPSHOTS_MAX):
+            found = self._source.snapshot(name, had) if self._is_wanted(name) else None
+            if found is None:
+                self._saved.pop(name, None)
+                return
+            register, content = found
+            pack = self._copy_packs(register)
+            files = [] if pack else self._copy_files(register)
+            lacking = pack or next(iter(files), "")
+            if not lacking or (lacking == failed and not pack):  # a lost large file must not prevent the backup of the commits
+                if files:
+                    self._warn([f"{name} is saved, but no node could send its large file {file}" for file in files])
+                    self.incomplete[name] = dict.fromkeys(files)
+                self.unfinished.discard(name)
+                if command := unfinished_command(register):
+                    self.unfinished.add(name)
+                    self._output.warning(f"{self.reference(name)} is saved incomplete: '{command}' has not finished writing it")
+                if content:
+                    self._saved[name] = Saved(register.position, self._folder.put(content, "snapshot"))
+                listed = self._search_pointers(register, had if before and before.pointers_listed else None)
+                creation = before.creation if before and not content else None
+                creation = creation or self._creation(register)
+                self._saved[name] = replace(self._saved[name], pointers_listed=listed, creation=creation)
+                return
+            if lacking == failed:
+                raise CommandError(f"{name}: {lacking} is damaged on this node; repair it with: gitquorum verify --id {name}")
+            failed = lacking
+        raise CommandError(f"cannot back up {name}: its packs are being replaced faster than they can be copied")
+
+    def _creation(self, register: Register) -> Creation | None:
+        """Returns ``None`` if the node lacks that part of the history, because the snapshot is complete without it."""
+        with suppress(CommandError):
+            return self._source.creation(register)
+        return None
+
+    def _search_pointers(self, register: Register, searched: Register | None) -> bool:
+        """Searches new packs for LFS pointers, and warns of missing uploads. Returns True if every file was uploaded."""
+        name = register.repository
+        if name == ACCESS_REPOSITORY.key:
+            return False
+        if searched and not all(file in register.files for file in searched.files):
+            searched = None
+        packs = [pack for pack in register.needs(0).packs if searched is None or pack.name not in searched.packs]
+        try:
+            pointers = unlisted_pointers(self._folder, register, packs)
+            files = reached_files(self._folder, register, pointers)
+        except CommandError as error:
+            self._output.warning(f"{name} is saved, but may lack large files: {error}")
+            if shutil.which("git"):  # git is optional for backups, so a missing git is not a failure
+                self.unsearched.add(name)
+            return False
+        if files:
+            self.never_uploaded[name] = files
+            shown = self.reference(name)
+            self._warn([f"{shown} is saved without {path} ({file}), which was never uploaded" for file, path in files.items()])
+        return not pointers
+
+    def _warn(self, lines: list[str]) -> None:
+        for line in lines[:FILES_SHOWN]:
+            self._output.warning(line)
+        if len(lines) > FILES_SHOWN:
+            self._output.warning(f"and {len(lines) - FILES_SHOWN:,} more; --json lists them all")
+
+    def _copy_packs(self, register: Register) -> str:
+        """Copies the missing packs. Returns the name of the first unavailable pack, or an empty string."""
+        for pack in register.needs(0).packs:
+            if self._folder.has(pack):
+                continue
+            self._progress.report(f"{register.name}: {self.packs} packs copied so far, {megabytes(self.size_bytes)}")
+            if not self._source.copy(register.repository, pack, self._folder):
+                return pack.name
+            self.packs += 1
+            self.size_bytes += pack.size_bytes + pack.index_size_bytes
+        return ""
+
+    def _copy_files(self, register: Register) -> list[Digest]:
+        """Copies the missing large files, continuing past failures. Returns the files that could not be copied."""
+        lacking = []
+        for file in (each.file for each in register.files.values() if not self._folder.has(each.file)):
+            self._progress.report(f"{register.name}: {self.files} large files copied so far, {megabytes(self.size_bytes)}")
+            if self._source.copy_file(register.repository, file, self._folder):
+                self.files += 1
+                self.size_bytes += file.size_bytes
+            else:
+                lacking.append(file.sha256)
+        return lacking

@@ -1,0 +1,97 @@
+"""Lists the items omitted by a restore: it compares the saved access records with the cluster's records afterwards, and names
+the relations between repositories, which are never restored."""
+
+from collections.abc import Collection, Iterator, Mapping
+from typing import Any
+
+from node.access.hooks import PREFIX, patterns_of
+from node.answers.records import ShownRecord, ShownRule
+from node.backup.folder import Backup
+from node.backup.hooks import has_ended
+from node.catalog.recovery_edits import may_succeed
+from node.catalog.repositories import Lists
+from node.protocol.model.ids import RepoId
+
+_ENTRIES = {
+    "grants": "grant to",
+    "members": "member",
+    "tokens": "token",
+    "keys": "SSH key",
+    "jobs": "CI job",
+    "links": "login at",
+    "protect": "protection of",
+}
+_FLAGS = {
+    "public": "public access",
+    "internal": "internal visibility",
+    "writers_create": "writers' right to create repositories",
+    "archived": "archived flag",
+    "about": "description",
+    "topics": "topics",
+    "quota_bytes": "quota",
+    "archive_lfs": "large files in archives",
+    "lost_files": "accepted loss of large files",
+    "admin": "cluster admin flag",
+    "disabled": "disabled flag",
+    "team": "team",
+}
+
+
+def omissions(
+    saved: Mapping[str, ShownRecord], present: Mapping[str, ShownRecord], repositories: Collection[str], *, accounts: bool
+) -> Iterator[str]:
+    """Yields the unrestored settings and webhooks of ``repositories``. ``accounts`` adds accounts, groups and all webhooks."""
+    for owner in () if accounts else sorted({name.partition("/")[0] for name in repositories}):
+        if saved.get(owner, {}).get("protect") and not present.get(owner, {}).get("protect"):
+            yield f"{owner}: the rules for all of its repositories"
+    patterns = {pattern for name in repositories for pattern in patterns_of(name)}
+    for name, record in sorted(saved.items()):
+        if name.startswith(PREFIX):
+            differs = record != present.get(name) and not has_ended(record)
+            if differs and (accounts or not patterns.isdisjoint(record["repos"])):
+                yield f"webhook {name.removeprefix(PREFIX)}" + ": its saved settings" * (name in present)
+        elif name in repositories:
+            yield from _differences(name, record, present.get(name, {}))
+        elif accounts and record.get("kind") in ("user", "group"):
+            exists = present.get(name, {}).get("kind") == record["kind"]
+            yield from _differences(name, record, present[name]) if exists else [f"{record['kind']} {name}"]
+
+
+def relations(backup: Backup, lists: Lists, restored: Mapping[RepoId, RepoId], *, trash: bool) -> Iterator[str]:
+    """Yields the parents, outposts and former names of the ``restored`` repositories, which maps saved IDs to present names."""
+    generated = set()
+    for key, name in restored.items():
+        creation, listing = backup.repositories[key].creation, lists.get(key)
+        parent = lists.get(creation.parent) if creation else None
+        recovered = creation and parent and parent.state == "abandoned" and may_succeed(key, creation.parent)
+        if recovered or (listing and listing.follows):
+            generated.add(key)  # the cluster chose this ID, so it is no former name
+        if creation and creation.parent and not recovered:
+            yield f"{name}: the record that it is a fork of {lists.name_of(creation.parent)}"
+        yield from (f"{name}: its outpost in {each.region}" for each in (listing.outposts if listing else ()))
+    for former, entry in lists.entries.items():
+        if (key := lists.id_of(former)) in restored and former != backup.key_of(key) and former not in generated:
+            yield f"{restored[key]}: the redirect from {former}"
+        if trash and entry.listing and entry.listing.state == "trash":
+            yield f"{lists.name_of(former)}: it was in the trash, which is not backed up"
+
+
+def _differences(name: str, saved: Mapping[str, Any], present: Mapping[str, Any]) -> Iterator[str]:
+    for field, words in _FLAGS.items():
+        if field in saved and saved[field] != present.get(field):
+            yield f"{name}: {words}"
+    for field, words in _ENTRIES.items():
+        for label, value in saved.get(field, {}).items():
+            now = present.get(field, {}).get(label)
+            if now == value or (now and field in ("keys", "jobs") and now | {"by": ""} == value | {"by": ""}):
+                continue
+            if field == "protect" and now is not None:
+                yield f"{name}: {words} {label} was ({_rule(value)}), is now ({_rule(now)})"
+            else:
+                yield f"{name}: {words} {label}" + (f" ({value})" if isinstance(value, str) else "")
+
+
+def _rule(rule: ShownRule) -> str:
+    lists = {field: value for field, value in rule.items() if isinstance(value, list)}
+    said = [f"{field}: {', '.join(value) or 'nobody'}" for field, value in lists.items()] + ["strict"] * ("strict" in rule)
+    return "; ".join(said) or "the default"

@@ -1,0 +1,245 @@
+"""``gitquorum restore``: creates the repositories that a cluster lacks (``rebuild.py``), and then restores the accounts. The
+result lists everything that was left out, and the command fails if the backup has changes that the cluster still lacks.
+
+Without ``--number``, the last backup is not the only one that counts. A nightly backup may have run since a loss, or since an
+interrupted restore, so the command also finishes such a restore, and restores the only copies that the last backup lists.
+"""
+
+from collections.abc import Collection, Iterable, Iterator, Sequence
+from contextlib import ExitStack, closing
+from dataclasses import replace
+from itertools import islice
+from typing import Annotated, Any
+
+import typer
+
+from node.access.records import ACCESS_REPOSITORY, RecordRefused
+from node.backup.folder import Backup, Damaged, Folder, OnlyCopy, reading
+from node.backup.identity import CONTINUING, Identity, is_from
+from node.backup.notes import Notes
+from node.backup.owners import Owners
+from node.backup.rebuild import Rebuild, is_system
+from node.backup.report import Order, Report
+from node.backup.rights import Rights
+from node.backup.source import Source
+from node.client import copies as listing
+from node.client.records import repository_key
+from node.client.rest import linearizable_reads
+from node.command.cluster import selfcheck
+from node.command.options import BackupFolder, NodeUrl
+from node.command.output import CommandError, Exit, Output
+from node.command.repo.repositories import repository_name
+from node.protocol.model.ids import RepoId
+
+
+@linearizable_reads()
+def restore(
+    url: NodeUrl,
+    path: BackupFolder,
+    output: Output,
+    *,
+    number: Annotated[int | None, typer.Option(min=1, metavar="N", help="Which backup. Default: the last.")] = None,
+    only: Annotated[
+        list[str] | None, typer.Option(metavar="OWNER/REPO", help="Only this repository, and no accounts. Repeatable.")
+    ] = None,
+    as_: Annotated[
+        str | None, typer.Option("--as", metavar="OWNER/NEW", help="With one --only: restore it under this name.")
+    ] = None,
+    trust_names: Annotated[
+        bool,
+        typer.Option(
+            "--trust-names", help="On another cluster: let its accounts and groups own the repositories under their names."
+        ),
+    ] = False,
+    accounts: Annotated[
+        bool,
+        typer.Option("--accounts", help="After a rollback: overwrite accounts and rights with the saved ones, and do no more."),
+    ] = False,
+) -> dict[str, Any]:
+    """Restore missing repositories from a backup, and on a new cluster the accounts. Never overwrites a repository."""
+    if as_ is not None and len(only or ()) != 1:
+        raise CommandError("--as needs exactly one repository: add --only OWNER/REPO", Exit.USAGE)
+    if as_ is not None and repository_name(as_).key == ACCESS_REPOSITORY.key:
+        raise CommandError(f"{ACCESS_REPOSITORY} is reserved: choose another name for --as", Exit.USAGE)
+    if accounts and only:
+        raise CommandError("--accounts restores no repository: omit --only", Exit.USAGE)
+    names = tuple(sorted(set(map(repository_key, only or ()))))
+    with reading(path) as folder, closing(Source(url)) as source:
+        order = Order(number or folder.numbers()[-1], names, as_ or "", trust_names, accounts)
+        if order.number not in folder.numbers():
+            raise CommandError(f"{path} has no backup {number}; see: gitquorum backup verify {folder.quoted}", Exit.NOT_FOUND)
+        run = Run(source, folder, output, any_backup=number is None)
+        with run.unreported:
+            if accounts:
+                run.write_back(order)
+            else:
+                run.everything(order)
+            output.result(result := run.report.as_json(order.number), run.report.text())
+    run.report.check()
+    return result
+
+
+class Run:
+    """One restore in progress. With ``any_backup``, it may also restore from earlier backups than the ordered one."""
+
+    def __init__(self, source: Source, folder: Folder, output: Output, *, any_backup: bool) -> None:
+        self.report = Report()
+        self.unreported = ExitStack()
+        """Holds the notes that mark this restore as interrupted. It counts as such until it has printed what it left out."""
+        self._source = source
+        self._folder = folder
+        self._output = output
+        self._any_backup = any_backup
+        self._identity = Identity(source, folder)
+        self._notes = Notes(folder)
+        self._announced: set[int] = set()
+
+    def everything(self, order: Order) -> None:
+        request = self._source.cluster_id, order.new_name, *order.only
+        resumed = self._resume(order, request) if self._any_backup else []
+        if resumed and order.new_name:
+            return
+        backup, rights = self._open(order)
+        asked, order, now = order, order.translated(rights.owners), rights.owners.repository
+        copies = self._folder.only_copies(backup) if self._any_backup and not order.new_name else ()
+        wanted = [each for each in copies if each.reason != "unverified" and (not order.only or now(each.name) in order.only)]
+        self.report.reserved.update(now(each.name) for each in wanted)
+        absent = set(order.only).difference(rights.name_of(key) for key in backup.repositories if key != ACCESS_REPOSITORY.key)
+        elsewhere = {now(each.name) for each in wanted} - {ACCESS_REPOSITORY.key}
+        if not resumed and (nowhere := absent - elsewhere):
+            raise self._absent(order, min(nowhere), rights.owners)
+        self._note(asked, request)
+        self._restore(order, backup, rights, skip=absent)
+        self._restore_only_copies(replace(order, trust_names=order.trust_names or rights.is_new), wanted)
+        for number in resumed:
+            self._list_omissions(replace(order, number=number))
+        if not order.only:
+            self._compare_accounts(order.number, rights)
+            self.report.left_out += self._only_in_earlier(order, backup, rights.owners) if self._any_backup else ()
+
+    def _resume(self, order: Order, request: Sequence[str]) -> list[int]:
+        """Finishes the same request from the earlier backups that it began with. Returns their numbers. On the cluster
+        that was backed up, the repositories of the last backup are left to that one, because it is newer."""
+        numbers = sorted((self._notes.interrupted(request).keys() & self._folder.numbers()) - {order.number})
+        for number in numbers:
+            self._output.progress(f"finishing the interrupted restore of backup {number}")
+            (last, rights), earlier = self._open(order), replace(order, number=number)
+            newer = last.repositories if rights.same_cluster and not order.new_name else ()
+            self._note(earlier, request)
+            self._from(earlier, skip=map(last.key_of, newer))
+        return numbers
+
+    def _note(self, order: Order, request: Sequence[str]) -> None:
+        note = self._notes.restoring(order.number, request, order.command(self._folder), chosen=not self._any_backup)
+        self.unreported.enter_context(note)
+
+    def _list_omissions(self, order: Order) -> None:
+        """Lists what an interrupted restore has left out of the repositories that it had already restored."""
+        backup, rights = self._open(order)
+        order = order.translated(rights.owners)
+        rebuild = Rebuild(self._source, self._folder, backup, order, self._identity, rights, self.report, self._output, None)
+        rebuild.find_own()
+        self.report.left_out += rebuild.relations()
+        self.report.left_out += rights.left_out(rebuild.own.keys(), accounts=False)
+
+    def _restore_only_copies(self, order: Order, copies: Sequence[OnlyCopy]) -> None:
+        for number in sorted({each.number for each in copies}, reverse=True):
+            own = [each for each in copies if each.number == number]
+            lacking = frozenset(each.name for each in own if each.reason == "large files")
+            earlier = replace(order, number=number, only=tuple(each.name for each in own), lacking_files=lacking)
+            rights = self._from(earlier, skip=[ACCESS_REPOSITORY.key])
+            if not order.only:
+                self._compare_accounts(number, rights)
+                if ACCESS_REPOSITORY.key in earlier.only and rights.relation(number) == "other":
+                    command = Order(number, trust_names=True, accounts=True).command(self._folder)
+                    self.report.left_out.append(
+                        f"the accounts and rights that a rollback had lost, so revoked access may work again; to overwrite "
+                        f"this cluster's with those of backup {number}, run: {command}"
+                    )
+
+    def write_back(self, order: Order) -> None:
+        """Replaces the cluster's accounts and rights with the saved ones."""
+        backup, rights = self._open(order)
+        if not (order.trust_names or is_from(self._folder, backup, self._source)):
+            raise CommandError("the backup is from another cluster, whose names may mean others: add --trust-names", Exit.USAGE)
+        self.report.rights = rights.write_back()
+        if found := self._source.snapshot(ACCESS_REPOSITORY.key):
+            self._notes.wrote_accounts(order.number, found[0].position)
+        self.report.left_out += rights.left_out(set(), accounts=True)
+
+    def _open(self, order: Order) -> tuple[Backup, Rights]:
+        moved = (order.only[0], order.new_name.lower()) if order.new_name else None
+        try:
+            backup = self._folder.backup(order.number)
+            parts = self._source, self._folder, backup, self._identity
+            return backup, Rights(*parts, trust_names=order.trust_names, moved=moved, writes_back=order.accounts)
+        except (Damaged, RecordRefused) as error:
+            raise CommandError(f"backup {order.number} is not restored: {error}; choose another one with --number") from error
+
+    def _from(self, order: Order, skip: Iterable[str] = ()) -> Rights:
+        backup, rights = self._open(order)
+        self._restore(order, backup, rights, set(skip))
+        return rights
+
+    def _restore(self, order: Order, backup: Backup, rights: Rights, skip: Collection[str]) -> None:
+        report, finish = self.report, self._from if self._any_backup else None
+        order, skip = order.translated(rights.owners), set(map(rights.owners.repository, skip))
+        rebuild = Rebuild(self._source, self._folder, backup, order, self._identity, rights, report, self._output, finish)
+        if order.number not in self._announced:
+            self._announced.add(order.number)
+            self._output.progress(f"restoring backup {order.number} of {backup.at}")
+            for name in map(backup.key_of, backup.missed):
+                self._output.warning(f"this backup missed {name}: it holds an older state of that repository, or none")
+        names: Sequence[str] = order.only or [name for name in rebuild.ids if not is_system(name)]
+        rebuild.all([RepoId(name) for name in names if name not in skip and name in rebuild.ids])
+        if order.only:
+            report.rights = report.rights or "accounts and grants are not restored with --only"
+        else:
+            report.rights = rights.restore(rebuild.own.keys(), rebuild.other())
+        report.left_out += rebuild.relations()
+        report.left_out += rights.left_out(rebuild.own.keys(), accounts=not order.only)
+        if not order.only:
+            skipped = [
+                name for name in rebuild.ids if is_system(name) and name not in (ACCESS_REPOSITORY.key, selfcheck.REPOSITORY)
+            ]
+            report.left_out += (f"{name}: its owner's name is reserved; restore it with --only {name}" for name in skipped)
+            unread = (backup.key_of(key) for key in backup.missed if key not in backup.repositories)
+            report.left_out += (f"{name}: the backup could not read it" for name in unread)
+        if report.restored:
+            report.left_out.append("the push history and the reflog: a restored repository starts new ones")
+        for old, new in rights.follow_renames(rebuild.own):
+            self._output.warning(f"{old} was renamed to {new} during the restore, and the restored repositories have followed")
+
+    def _compare_accounts(self, number: int, rights: Rights) -> None:
+        """Reports the accounts and rights that this cluster has lost in a rollback."""
+        if ACCESS_REPOSITORY.key in self.report.failed or (relation := rights.relation(number)) in (*CONTINUING, "other"):
+            return
+        command = Order(number, accounts=True).command(self._folder)
+        self.report.compared[ACCESS_REPOSITORY.key] = relation
+        self.report.commands.append(command)
+        self.report.failed[ACCESS_REPOSITORY.key] = (
+            f"{'it is behind' if relation == 'behind' else 'it has diverged from'} backup {number}, so revoked access may work "
+            f"again; overwrite the accounts and rights with the saved ones: {command}"
+        )
+        self._output.warning(f"{ACCESS_REPOSITORY} is not restored: {self.report.failed[ACCESS_REPOSITORY.key]}")
+
+    def _absent(self, order: Order, name: str, owners: Owners) -> CommandError:
+        """Suggests the newest backup that has the name, or else the repository that the name leads to."""
+        advice, ids = "check the name and --number", [each.id for each in listing.copies(self._source.url, name=name) or ()]
+        for number, backup in self._folder.newest_first() if name != ACCESS_REPOSITORY.key else ():
+            if any(owners.repository(backup.key_of(key)) == name for key in backup.repositories):
+                advice = f"to use backup {number}, run: {replace(order, number=number, only=(name,)).command(self._folder)}"
+                break
+            if ids and ids[0] in backup.repositories and is_from(self._folder, backup, self._source):
+                saved, ids = backup.key_of(ids[0]), []
+                command = replace(order, number=number, only=(saved,), new_name=order.new_name or name).command(self._folder)
+                advice = f"it was renamed, and is {saved} in backup {number}; run: {command}"
+        return CommandError(f"backup {order.number} has no {name} to restore: {advice}", Exit.NOT_FOUND)
+
+    def _only_in_earlier(self, order: Order, latest: Backup, owners: Owners) -> Iterator[str]:
+        """Names the repositories that the backup before the last one has, but neither the last one nor the cluster."""
+        for number, backup in islice(self._folder.newest_first(order.number), 1):
+            for key in (key for key in backup.repositories if key not in latest.repositories and key not in backup.outposts):
+                if not is_system(name := owners.repository(backup.key_of(key))) and self._source.named(name) is None:
+                    command = Order(number, (name,), trust_names=order.trust_names).command(self._folder)
+                    yield f"{name}: it is not in the last backup; to use backup {number}, run: {command}"

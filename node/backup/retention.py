@@ -1,0 +1,108 @@
+"""The one rule for which backups stay: the last N, and those that are protected because they have the only copy of something.
+
+It reads only the folder, and orders backups by number, never by time.
+"""
+
+from collections.abc import Iterator, Sequence
+from contextlib import suppress
+from dataclasses import dataclass
+from typing import Any, Literal
+
+from node.backup.folder import Backup, Damaged, Folder, NewerFormat, OnlyCopy, Reason
+from node.backup.notes import Notes
+from node.backup.proof import value_of
+from node.protocol.model.ids import RepoId
+from node.service.read.incomplete import unfinished_command
+
+Why = Reason | Literal["incomplete", "interrupted", "newer format", "lists only copies"]
+
+_SENTENCES: dict[Why, str] = {
+    "behind": "it has changes to {} that the cluster lacks",
+    "diverged": "it has changes to {} that the cluster lacks",
+    "missing": "it has {}, which the cluster has lost",
+    "unfinished": "the restore of {} from it has not finished",
+    "large files": "it has large files of {} that the cluster lacks",
+    "unverified": "the cluster could not show that it still has the history of {}",
+    "incomplete": "it has the last complete copy of {}",
+    "interrupted": "a restore from it was interrupted",
+    "newer format": "a newer version of gitquorum has made it",
+    "lists only copies": "it records which backup has the only copy of {}",
+}
+
+
+@dataclass(frozen=True, slots=True)
+class Protected:
+    """One reason to keep a backup. ``repository`` is empty if the reason concerns the whole backup."""
+
+    number: int
+    repository: str
+    reason: Why
+
+    @staticmethod
+    def of(copy: OnlyCopy) -> "Protected":
+        return Protected(copy.number, copy.name, copy.reason)
+
+    def as_json(self) -> dict[str, Any]:
+        return {"number": self.number, "repository": self.repository, "reason": self.reason}
+
+    def __str__(self) -> str:
+        return f"backup {self.number} is protected: {_SENTENCES[self.reason].format(self.repository)}"
+
+
+def protected(folder: Folder, numbers: Sequence[int], keep: int) -> list[Protected]:
+    """Returns the reasons to keep more of these backups than the last ``keep``. Raises ``Damaged``."""
+    if not (old := numbers[:-keep]):
+        return []
+    newest = folder.backup(numbers[-1])
+    found = list(_only_copies(folder))
+    found += (Protected(number, "", "interrupted") for number in Notes(folder).interrupted())
+    found += (Protected(number, "", "newer format") for number in old if _is_newer(folder, number))
+    found += _last_complete(folder, newest, numbers[:-1])
+    return sorted({each for each in found if each.number in old}, key=lambda each: (each.number, each.repository, each.reason))
+
+
+def complete_copy(folder: Folder, backup: Backup, name: RepoId) -> bool:
+    """Whether the backup has a repository of this name that can be restored."""
+    return any(backup.key_of(key) == name and _is_complete(folder, backup, key) for key in backup.repositories)
+
+
+def _only_copies(folder: Folder) -> Iterator[Protected]:
+    """Follows the newest list of only copies. An older program may have added backups without a list since, so the backup that
+    has the list must stay too."""
+    for number, backup in folder.newest_first():
+        if backup.only_copies is not None:
+            for copy in folder.only_copies(backup):
+                yield from (Protected.of(copy), Protected(number, copy.name, "lists only copies"))
+            return
+
+
+def _is_newer(folder: Folder, number: int) -> bool:
+    try:
+        folder.backup(number)
+    except Damaged as error:
+        return isinstance(error, NewerFormat)
+    return False
+
+
+def _last_complete(folder: Folder, newest: Backup, earlier: Sequence[int]) -> Iterator[Protected]:
+    """Finds the last complete copy of each repository that the newest backup has only in part. A restore or a recovery may
+    have changed its ID, and a rename its name, so either identifies it."""
+    keys = {*newest.missed, *(key for key in newest.repositories if not _is_complete(folder, newest, key))}
+    wanted = {key: newest.key_of(key) for key in keys}
+    for number, backup in folder.newest_first() if wanted else ():
+        if number in earlier and wanted:
+            names = {name: key for key, name in wanted.items()}
+            for key in backup.repositories:
+                sought = key if key in wanted else names.get(backup.key_of(key))
+                if sought in wanted and _is_complete(folder, backup, key):
+                    yield Protected(number, wanted.pop(sought), "incomplete")
+
+
+def _is_complete(folder: Folder, backup: Backup, key: RepoId) -> bool:
+    """Whether a restore would return the repository with its rights. Large files do not count, because all backups share them:
+    a file that one backup lists and lacks is in no other."""
+    with suppress(Damaged):
+        value = value_of(folder, backup, key)
+        whole = all(folder.has(each.pack) for each in value.packs.values())
+        return whole and key not in backup.unsure and not unfinished_command(value)
+    return False

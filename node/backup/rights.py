@@ -1,0 +1,320 @@
+"""Restores accounts and rights. Rights refer to names, and on another cluster a name may belong to another person.
+
+- **The cluster that was backed up** keeps its records, which are newer. It never reassigns a name to another person.
+- **A new cluster** gets the saved records. It has no repositories of its own, and at most one account: an admin, who is kept.
+- **Any other cluster** keeps its records too. A repository is skipped if an account or group of that cluster would own it.
+
+After a rollback, the cluster that was backed up counts as any other, because it may have given a name to someone else since.
+``write_back`` replaces its records on request.
+
+Branch protection is restored on all three (``protection.py``).
+"""
+
+import json
+from collections import Counter, deque
+from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Set as AbstractSet
+
+from node.access.basis import with_bases
+from node.access.hooks import PREFIX
+from node.access.log import by_part
+from node.access.records import ACCESS_REPOSITORY, name_of
+from node.access.ssh_keys import fingerprint_of_line
+from node.answers.access import WhoAmI
+from node.answers.records import ShownRecord
+from node.backup import hooks
+from node.backup.folder import Backup, Folder
+from node.backup.identity import Identity, Relation, is_from
+from node.backup.keys import KEYS
+from node.backup.notes import Notes
+from node.backup.objects import objects_of
+from node.backup.omissions import omissions
+from node.backup.owners import Owners
+from node.backup.proof import value_of
+from node.backup.protection import Protections
+from node.backup.source import Source
+from node.catalog.repositories import is_right
+from node.client.records import Patch, change, is_begun, records, renames_in
+from node.client.rest import get
+from node.command.access import renames
+from node.command.access.transfer import as_migrated, as_stored, difference, possible_of, steps_of
+from node.command.output import CommandError, Exit, some
+from node.protocol.model.ids import RepoId
+
+
+class Rights:
+    """Compares the saved access records with the cluster's, and restores them. Raises ``Damaged`` and ``CommandError``."""
+
+    def __init__(
+        self,
+        source: Source,
+        folder: Folder,
+        backup: Backup,
+        identity: Identity,
+        *,
+        trust_names: bool = False,
+        moved: tuple[str, str] | None = None,
+        writes_back: bool = False,
+    ) -> None:
+        """``moved`` is the pair (saved name, new name) when a single repository is restored under a new name. Set
+        ``writes_back`` before ``write_back``, which repeats the renames that a rollback has undone."""
+        self._trust_names = trust_names
+        self._source, self._folder, self._backup, self._identity = source, folder, backup, identity
+        self._listed = bool(backup.names)
+        self._saved = saved_records(folder, backup)
+        self._caller = get(source.url, "/whoami").body_as(WhoAmI)
+        closed = self._caller.get("access") == "tokens"
+        if self._saved and not closed:
+            raise CommandError(
+                "the backup is from a cluster with access control, but this cluster has no access control", Exit.USAGE
+            )
+        self._same = _is_same(source, backup)
+        self._present = records(source.url) if closed else {}
+        if writes_back and not self._same:  # after a rollback, the backup has the later of two opposite renames
+            self._present = renames.without_reversed(self._present, self._saved)
+        names = map(backup.key_of, backup.repositories)
+        self.owners = Owners(self._saved, self._present, names, lambda: not writes_back and is_from(folder, backup, source))
+        self._saved = renames.in_present_names(self.owners.records(self._saved), self._present)
+        self._unsure = set(map(self.name_of, backup.unsure))
+        self._ids: dict[str, RepoId] = {self.name_of(key): key for key in backup.repositories}
+        if moved is not None:
+            old, new = self.owners.repository(moved[0]), self.owners.chosen(moved[1])
+            others = {name: record for name, record in self._saved.items() if name not in (old, new)}
+            self._saved = others | ({new: self._saved[old]} if old in self._saved else {})
+            self._unsure = {RepoId(new)} if old in self._unsure else set()
+        self._removed = {name for name, record in self._saved.items() if record.get("kind") == "removed"}
+        possible, _ = possible_of(self._saved, self._saved.keys(), self._removed)
+        self._wanted = {name: self._saved[name] for name in self._removed} | as_migrated(as_stored(possible), self._present)
+        self._keys_left_out = self._leave_out_taken_keys()
+        living = [name for name, record in self._present.items() if record.get("kind") in ("user", "group")]
+        certain = {name: record for name, record in self._wanted.items() if name not in self._unsure}
+        self.protections = Protections(source.url, certain, self._present, living if self._same or trust_names else ())
+        self._begun = {name for name, record in self._present.items() if is_begun(record, self._wanted.get(name, {}))}
+        """The long records of which an earlier restore attempt wrote only the first pieces."""
+        written = hooks.for_new_cluster(self._wanted)
+        self._own = {
+            name: record
+            for name, record in self._present.items()
+            if record not in (self._wanted.get(name), written.get(name))
+            and not self.protections.wrote(name)
+            and name not in self._begun
+        }
+        """The cluster's access records, except those that an earlier restore attempt wrote."""
+
+    @property
+    def is_new(self) -> bool:
+        """Whether this is a new cluster, which gets the saved records."""
+        return not self._same and len(self._own) <= 1 and all(record.get("admin") for record in self._own.values())
+
+    @property
+    def same_cluster(self) -> bool:
+        """Whether this is the cluster that was backed up."""
+        return self._same
+
+    def name_of(self, key: RepoId) -> RepoId:
+        """Returns the lower-case name of a saved repository, with the name that its owner has on this cluster."""
+        return self.owners.repository(self._backup.key_of(key))
+
+    def stranger(self, repository: str) -> str:
+        """Returns the repository's owner on this cluster, if that account or group might not be the original owner."""
+        owner = repository.partition("/")[0]
+        owner = self._present.get(owner, {}).get("renamed_to", owner)
+        record = self._present.get(owner)
+        harmless = self._same or self.is_new or record is None or record.get("admin") or record["kind"] == "removed"
+        return "" if harmless or self._trust_names else owner
+
+    def restore(self, restored: AbstractSet[str], other: str) -> str:
+        """Restores the records, unless the cluster has accounts or a repository (``other``) of its own. Returns a summary."""
+        if not self._saved:
+            return "the backup has no accounts"
+        if not self.is_new or other:
+            own = "accounts" if not self.is_new else f"repositories ({other})"
+            return f"this cluster has {own} of its own, so no accounts or rights were restored"
+        named = self._named() - self._begun
+        patch = {
+            name: record
+            for name, record in hooks.for_new_cluster(self._wanted).items()
+            if name not in named
+            and record != self._present.get(name)
+            and ("/" not in name or (name in restored and name not in self._unsure))
+        }
+        for step in steps_of(patch, {}):
+            self._write(step)
+        said = [f"{len(patch)} records of accounts, groups, settings and hooks restored", *self._keys_left_out]
+        for name in self._own.keys() & self._saved.keys():
+            said.append(f"{name} exists here, so its old tokens do not work; run: gitquorum token create NAME --user {name}")
+        return "; ".join(said)
+
+    def _write(self, step: Patch, basis: str = "") -> None:
+        change(
+            self._source.url,
+            step,
+            "not all accounts and rights are restored",
+            check_with="gitquorum user list",
+            wikis=False,
+            basis=basis,
+        )
+
+    def follow_renames(self, restored: Iterable[str]) -> Iterator[tuple[str, str]]:
+        """Repeats the renames of owners that were made during the restore, because it has gone on using their former names.
+        Yields each former name with the present one."""
+        owners = {name.partition("/")[0] for name in restored}
+        owners = {name for name in owners if self._present.get(name, {}).get("kind") in ("user", "group")}
+        present = records(self._source.url, entries=False) if owners else {}
+        for old, new in sorted(renames_in(present).items()):
+            if old in owners and (kind := present.get(new, {}).get("kind")) in ("user", "group"):
+                deque(renames.steps(self._source.url, kind, old, new), maxlen=0)
+                yield old, new
+
+    def relation(self, number: int) -> Relation:
+        """Compares the cluster's accounts and rights with those of the backup, whose number is ``number``."""
+        if self._same or not self._saved:
+            return "ahead"
+        if not is_from(self._folder, self._backup, self._source):
+            return "other"
+        written_at = Notes(self._folder).accounts_written_at(number)
+        if (written_at and self._source.has_committed(ACCESS_REPOSITORY.key, written_at)) or not self._lost(
+            records(self._source.url)
+        ):
+            return "ahead"
+        found = self._source.snapshot(ACCESS_REPOSITORY.key)
+        is_behind = found is None or self._identity.relation(self._backup, ACCESS_REPOSITORY.key, found[0]) == "behind"
+        return "behind" if is_behind else "diverged"
+
+    def write_back(self) -> str:
+        """Replaces the cluster's accounts, groups, hooks and repository settings with the saved ones. Accounts, groups and
+        hooks that only the cluster has stay, and so does the caller's access. Returns a summary."""
+        for rename in renames.renames_missing_from(self._present, self._saved):
+            deque(renames.steps(self._source.url, *rename), maxlen=0)
+            self._caller = get(self._source.url, "/whoami").body_as(WhoAmI)
+        present = records(self._source.url)
+        patch = {
+            name: wish
+            for name, wish in self._lost(present).items()
+            if not name.startswith(PREFIX) or hooks.fits(self._wanted[name], present.get(name, {}), self._is_same_repository)
+        }
+        if (account := self._caller.get("account")) in patch:
+            own, label = patch.pop(account) or {}, self._caller["name"].rpartition("/")[2]
+            tokens = (own["tokens"] or dict.fromkeys(present[account]["tokens"])) if "tokens" in own else {}
+            patch[account] = {field: value for field, value in own.items() if field not in ("kind", "admin", "disabled")}
+            patch[account]["tokens"] = {each: token for each, token in tokens.items() if each != label}
+        for step, basis in with_bases(steps_of(patch, present), present):
+            self._write(step, basis)
+        said = [f"{len(patch)} records of accounts, groups, settings and hooks overwritten"]
+        if patch:
+            said[0] += f": {some(sorted(patch))}; access that was revoked there after {self._backup.at} may work again"
+        if account in patch:
+            said.append(f"{account} keeps its admin flag and the token in use, and is neither disabled nor removed")
+        living = (name for name, record in present.items() if record.get("kind") != "removed")
+        if newer := sorted(name for name in living if name not in self._saved and ("/" not in name or name.startswith(PREFIX))):
+            said.append(f"not in the backup, and unchanged: {some(newer)}")
+        return "; ".join([*said, *self._keys_left_out])
+
+    def _lost(self, present: Mapping[str, ShownRecord]) -> Patch:
+        """Returns the merge patch that gives the cluster the saved records. It skips repositories that only share a name."""
+        renamed = list(self._renamed())
+        moved = {new: self._wanted_as(old, present.get(new, {})) for old, new in renamed}
+        # A copy may have been restored under the saved name. A credential has one holder, so it stays with the original.
+        copies = {old: _without_credentials(self._wanted[old]) for old, _ in renamed if old in self._wanted}
+        placed = self._wanted | copies | moved
+        changed = (name for name in self._ids if placed.get(name, {}) != present.get(name, {}))
+        there = {*moved, *filter(self._is_same_repository, changed)}
+        removed = {name for name, record in present.items() if record.get("kind") == "removed"}
+        wanted, _ = possible_of({name: ShownRecord() for name in there} | placed, there, removed | self._removed)
+        stored = as_migrated(as_stored(wanted), present)
+        differing = {name: record for name, record in stored.items() if record != present.get(name, {})}
+        patch = {name: difference(present.get(name, {}), record) if record else None for name, record in differing.items()}
+        return patch | dict.fromkeys((self._removed & present.keys()) - removed)
+
+    def _renamed(self) -> Iterator[tuple[str, str]]:
+        """Yields the saved and the present name of each repository that has another name here than in the backup."""
+        for name, key in self._ids.items():
+            for new, found in self._identity.renamed(key, RepoId(name)) if name not in self._unsure else ():
+                if self._identity.relation(self._backup, key, found) != "other":
+                    yield name, new
+
+    def _wanted_as(self, name: str, present: ShownRecord) -> ShownRecord:
+        """Returns the saved record for a repository that has another name here. The SSH keys that it has are not taken."""
+        record, saved = self._wanted.get(name, {}), {each["key"] for each in self._saved.get(name, {}).get("keys", {}).values()}
+        own = {label: each for label, each in present.get("keys", {}).items() if each["key"] in saved}
+        return record | {"keys": record.get("keys", {}) | own} if own else record
+
+    def _is_same_repository(self, name: str) -> bool:
+        """Whether the repository that has this name here is the one that had it in the backup."""
+        found = self._source.named(RepoId(name)) if name in self._ids and name not in self._unsure else None
+        return bool(found and self._identity.relation(self._backup, self._ids[name], found) != "other")
+
+    def left_out(self, restored: AbstractSet[str], *, accounts: bool) -> Iterator[str]:
+        """Yields the items that were not restored. Call this method last. Set ``accounts`` when restoring a whole backup."""
+        if accounts and self._listed and not self._same:
+            yield "the nodes, the regions, and the settings for replicas, read replicas and trash days"
+        if not self._saved:
+            return
+        present = records(self._source.url)
+        yield from omissions(as_migrated(self._saved, present), present, restored, accounts=accounts)
+        if accounts and not self._same and (self._folder.path / KEYS).exists():
+            yield "the SSH host key and the webhook secrets, unless setup --restore has founded this cluster"
+        elif accounts and not self._same:
+            yield "the SSH host key is not in a backup: clients report a changed key unless every node has the old ssh.key"
+            if any(name.startswith(PREFIX) for name in self._saved):
+                yield "webhook secrets are not in a backup: signatures change unless every node has the old hook.key"
+            if any(name.startswith(PREFIX) and record.get("secret") for name, record in self._saved.items()):
+                yield "the key for chosen webhook secrets: those hooks send nothing unless every node has the old hook.key"
+
+    def _leave_out_taken_keys(self) -> list[str]:
+        """Skips SSH keys that already have another owner. The new cluster's admin may have reused an old account's key (S3)."""
+        holders = {
+            fingerprint_of_line(key["key"]): name
+            for name, each in self._present.items()
+            for key in each.get("keys", {}).values()
+        }
+        said = []
+        for name, record in self._wanted.items():
+            for label, key in list(record.get("keys", {}).items()):
+                if (holder := holders.get(fingerprint_of_line(key["key"]), name)) != name:
+                    del record["keys"][label]
+                    said.append(f"the SSH key {name}/{label} is left out, because {holder} has it")
+            if record.get("keys") == {}:
+                del record["keys"]
+        return said
+
+    def _named(self) -> set[str]:
+        """Returns the names of records to leave untouched, because an admin may have changed or removed them meanwhile.
+
+        All records in the cluster's history are included, except those that only ``Protections`` wrote (once or twice).
+        """
+        found = self._source.snapshot(ACCESS_REPOSITORY.key)
+        changes = (
+            self._source.changes(ACCESS_REPOSITORY.key, found[0].deleted_at_version, found[0].position.version) if found else ()
+        )
+        tags = (update.ref for each in changes for request in each.requests for update in request.updates)
+        writes = Counter(name_of(tag) for tag in tags if is_right(tag))
+        return {name for name, count in writes.items() if count > 2 or not self.protections.wrote(name)}
+
+
+def saved_records(folder: Folder, backup: Backup) -> dict[str, ShownRecord]:
+    if ACCESS_REPOSITORY.key not in backup.repositories:
+        return {}
+    register = value_of(folder, backup, ACCESS_REPOSITORY.key)
+    oids = {name_of(tag): str(ref.oid) for tag, ref in register.refs.items() if is_right(tag)}
+    entries = by_part((tag, ref.oid) for tag, ref in register.refs.items())
+    with objects_of(folder, register) as objects:
+        saved = dict(zip(oids, map(json.loads, objects.blobs(list(oids.values()))), strict=True))
+        for record in saved.values():
+            for field, part in record.pop("parts", {}).items():
+                keys = entries.get(part["id"], {})
+                record[field] = dict(zip(keys, map(json.loads, objects.blobs([*map(str, keys.values())])), strict=True))
+    return saved
+
+
+def _without_credentials(record: ShownRecord) -> ShownRecord:
+    rest = record.copy()
+    rest.pop("tokens", None)
+    rest.pop("keys", None)
+    return rest
+
+
+def _is_same(source: Source, backup: Backup) -> bool:
+    """Whether the cluster's history contains the saved access records. Names and keys can match even after a disk loss."""
+    saved, found = backup.repositories.get(ACCESS_REPOSITORY.key), source.snapshot(ACCESS_REPOSITORY.key)
+    return bool(saved and found and source.has_committed(ACCESS_REPOSITORY.key, saved.position))

@@ -1,0 +1,414 @@
+"""The synchronous HTTP client for the nodes of a cluster. ``request`` exchanges JSON, and ``Connection`` streams any body.
+
+It ignores proxy settings in the environment, and follows no redirect. It uses only the standard library, because importing an
+HTTP package would slow down every short command.
+
+A request waits for as long as its node is alive (``patient_response.py``), and is repeated if that is safe (``repeating``).
+
+All requests of a command have the same caller, whose wallet (``credential_store.py``) supplies the secret for each address.
+Without a wallet, as in tests of an open cluster, no credential is sent.
+"""
+
+import json
+import select
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing, contextmanager, suppress
+from dataclasses import dataclass
+from functools import partial
+from http.client import HTTPConnection, HTTPException, HTTPResponse, HTTPSConnection, IncompleteRead
+from socket import socket
+from ssl import SSLCertVerificationError, SSLError
+from typing import Any, Protocol, TypeVar, cast, overload
+from urllib.parse import quote, urlsplit
+
+from node.answers.common import Page
+from node.answers.problems import Problem
+from node.client import trust
+from node.client.patient_response import PatientResponse
+from node.client.repeats import Repeats
+from node.command.output import CommandError, Exit
+from node.protocol.model.reasons import Reason
+
+ANSWER_BYTES_MAX = 16 * 1024 * 1024
+BLOCK_BYTES = 256 * 1024
+TIMEOUT_S = 10.0
+"""After this much silence, the client checks whether the node is alive. A request with a shorter timeout is a probe, which
+is neither extended nor repeated."""
+PROBE_S = 2.0
+
+IDEMPOTENT = ("GET", "PUT", "PATCH")
+"""Every PATCH of the API sets values."""
+GATEWAY_ERRORS = (502, 504)
+"""A proxy or a forwarding node sends these if it has passed a request on and got no answer. The request may take effect."""
+_WITHOUT_EFFECT = tuple(f"/problems/{slug}" for slug in ("quorum-not-reached", "busy", "access-unknown", "not-ready"))
+"""Another 503 may hide a write whose outcome is unknown."""
+
+LOCAL = {"X-Gitquorum-Consistency": "local"}
+LINEARIZABLE = {"X-Gitquorum-Consistency": "linearizable"}
+
+WHERE_TOKENS_ARE = "(sign in with: gitquorum login URL, or set GITQUORUM_TOKEN)"
+
+Body = TypeVar("Body", bound=Mapping[str, object])
+Paged = TypeVar("Paged", bound=Page)
+Item = TypeVar("Item")
+Result = TypeVar("Result")
+
+
+class Secrets(Protocol):
+    """Provides the current user's secret for each URL, or an empty string if there is none."""
+
+    def secret(self, url: str) -> str: ...
+
+    def own(self, url: str) -> str: ...
+
+
+_wallet: list[Secrets] = []
+"""A stack of credential providers. Requests use the top one."""
+
+
+@contextmanager
+def acting_with(wallet: Secrets) -> Iterator[None]:
+    """Requests made in this context authenticate with the wallet."""
+    _wallet.append(wallet)
+    try:
+        yield
+    finally:
+        _wallet.pop()
+
+
+_default_headers: list[Mapping[str, str]] = [{}]
+"""A stack of headers. Requests of all threads send the top ones, unless they have their own values."""
+
+
+@contextmanager
+def linearizable_reads() -> Iterator[None]:
+    """Decorates a command that decides from its reads what to write, or that nothing is left to do.
+
+    A majority must confirm those reads, whatever the node's default is. Writes carry the header too, so that they go to
+    the repository that was read, and never to its outpost."""
+    _default_headers.append(LINEARIZABLE)
+    try:
+        yield
+    finally:
+        _default_headers.pop()
+
+
+def authorization(url: str, *, own: bool = False) -> dict[str, str]:
+    """Returns the Authorization header for ``url``. ``own=True`` selects the user's token instead of an operator's secret."""
+    if not _wallet:
+        return {}
+    secret = _wallet[-1].own(url) if own else _wallet[-1].secret(url)
+    return {"Authorization": f"Bearer {secret}"} if secret else {}
+
+
+class NodeSilent(Exception):
+    """The node refused the connection or timed out. ``sent`` is true if the node may have received the request."""
+
+    def __init__(self, message: str, *, sent: bool) -> None:
+        super().__init__(message)
+        self.sent = sent
+
+    @property
+    def tls_failed(self) -> bool:
+        """Whether the failure was a TLS error. In that case the node is already running, so starting it would not help."""
+        return isinstance(self.__cause__, SSLError)
+
+    @property
+    def timed_out(self) -> bool:
+        return isinstance(self.__cause__, TimeoutError)
+
+
+@dataclass(frozen=True, slots=True)
+class NodeAnswer:
+    """Status and decoded JSON body (``{}`` if there is none). ``body_as`` and ``require`` give the body its type."""
+
+    status: int
+    body: object
+    location: str | None = None
+    link: str | None = None
+    retry_after_s: int | None = None
+
+    @property
+    def ok(self) -> bool:
+        return 200 <= self.status < 300
+
+    @property
+    def is_transient(self) -> bool:
+        """Whether the node has refused the request for now, and invites a repeat."""
+        return self.status in (429, 503) and self.retry_after_s is not None
+
+    @property
+    def problem(self) -> Problem:
+        return self.body_as(Problem)
+
+    @property
+    def reason(self) -> str:
+        """The human-readable reason in a problem document."""
+        if isinstance(self.body, dict):
+            said = self.body.get("detail") or self.body.get("problem") or self.body.get("title") or self.body.get("message")
+            if said:
+                return str(said)
+        return f"HTTP {self.status}"
+
+    def body_as(self, shape: type[Body]) -> Body:
+        """Returns the body as the type that its route sends. Nothing is checked: after an error, all fields are absent."""
+        return cast("Body", self.body if isinstance(self.body, dict) else {})
+
+    @overload
+    def require(self, what: str) -> object: ...
+    @overload
+    def require(self, what: str, shape: type[Body]) -> Body: ...
+    def require(self, what: str, shape: type = object) -> object:
+        """Returns the body of a successful answer. Otherwise, raises a ``CommandError`` that starts with ``what``."""
+        if not self.ok:
+            raise refuse(self, what)
+        return self.body
+
+
+def request(
+    base_url: str,
+    method: str,
+    path: str,
+    *,
+    body: Mapping[str, Any] | None = None,
+    headers: Mapping[str, str] | None = None,
+    timeout_s: float = TIMEOUT_S,
+    unknown: bool = False,
+    verify: bool = True,
+) -> NodeAnswer:
+    """Sends a request. ``unknown=True`` sends it anonymously. ``verify=False`` also sends no credential, and accepts any
+    certificate. Use that mode only for messages that are signed and encrypted.
+
+    Raises:
+        NodeSilent: there was no answer.
+    """
+    payload = None if body is None else json.dumps(body).encode()
+    given = {"Accept": "application/json", **({"Content-Type": "application/json"} if body is not None else {})}
+
+    def send() -> NodeAnswer:
+        who = {} if unknown or not verify else authorization(base_url)
+        with (
+            closing(Connection(base_url, timeout_s, verify=verify)) as connection,
+            connection.request(
+                method, path, {"User-Agent": "gitquorum", **given, **who, **(headers or {})}, payload
+            ) as response,
+        ):
+            return response.answer()
+
+    if timeout_s < TIMEOUT_S:
+        return send()
+    repeats = Repeats(lambda: has_quorum(base_url, verify=verify))
+    return repeating(send, repeats, idempotent=method in IDEMPOTENT, if_lost=method == "GET")
+
+
+def repeating(send: Callable[[], NodeAnswer], repeats: Repeats, *, idempotent: bool, if_lost: bool = False) -> NodeAnswer:
+    """Calls ``send`` again after a transient refusal, if the request is ``idempotent`` or has certainly had no effect. With
+    ``if_lost``, it also does so if the answer was lost, but not after a timeout. Returns or raises the last result."""
+    while True:
+        try:
+            answer = send()
+        except NodeSilent as error:
+            if not if_lost or error.timed_out or not repeats.again(str(error)):
+                raise
+            continue
+        is_safe = idempotent or answer.status == 429 or answer.problem.get("type") in _WITHOUT_EFFECT
+        is_due = (answer.is_transient and is_safe) or (if_lost and answer.status in GATEWAY_ERRORS)
+        if not is_due or not repeats.again(answer.reason, answer.retry_after_s or 0):
+            return answer
+
+
+def has_quorum(base_url: str, *, verify: bool = True) -> bool:
+    """Whether the node serves clients, and reaches enough nodes for a write. If not, a repeat would only delay the error."""
+    with suppress(NodeSilent):
+        probe = request(base_url, "GET", "/readyz?role=write", timeout_s=PROBE_S, unknown=True, verify=verify)
+        return probe.ok or probe.problem.get("code") == Reason.DISK_FULL.value  # such a node forwards its writes
+    return False
+
+
+def _is_alive(base_url: str, verify: bool) -> bool:
+    with suppress(NodeSilent):
+        return request(base_url, "GET", "/livez", timeout_s=PROBE_S, unknown=True, verify=verify).ok
+    return False
+
+
+class Connection:
+    """A connection to one node that reopens when needed. The timeout applies to each step, not to a whole transfer."""
+
+    def __init__(self, url: str, timeout_s: float, *, verify: bool = True) -> None:
+        self._url, self._http = url, connection_to(url, timeout_s, verify=verify)
+        if timeout_s >= TIMEOUT_S:
+            self._http.response_class = partial(PatientResponse, partial(_is_alive, url, verify))  # type: ignore[assignment]
+
+    @contextmanager
+    def request(
+        self, method: str, path: str, headers: Mapping[str, str], body: bytes | Iterable[bytes] | None = None
+    ) -> Iterator["Response"]:
+        """Yields the unread response, or raises ``NodeSilent``. The connection stays open if the whole body is read."""
+        http, reusable = self._http, False
+        headers = {**_default_headers[-1], **headers}
+        try:
+            with _network_errors(self._url, sent=False):
+                if http.sock is None or _closed_by_peer(http.sock):
+                    http.close()
+                    http.connect()
+            with _network_errors(self._url):
+                with suppress(BrokenPipeError, ConnectionResetError):  # the server may refuse before it has read the body
+                    http.request(method, urlsplit(self._url).path.rstrip("/") + path, body, headers)
+                response = http.getresponse()
+            with response:
+                yield Response(self._url, response)
+                reusable = response.isclosed() or response.length == 0
+        finally:
+            if not reusable:
+                http.close()
+
+    def close(self) -> None:
+        self._http.close()
+
+
+class Response:
+    """A response whose body is still to be read. Network errors raise ``NodeSilent``."""
+
+    def __init__(self, url: str, response: HTTPResponse) -> None:
+        self.status, self.headers = response.status, response.headers
+        self._url, self._response = url, response
+
+    def read(self, size: int | None = None, /) -> bytes:
+        """With ``size``, a body that ends before its ``Content-Length`` only causes a short read. See ``check_complete``."""
+        with _network_errors(self._url):
+            return self._response.read(size)
+
+    def check_complete(self) -> None:
+        if missing := self._response.length:
+            raise silence(self._url, IncompleteRead(b"", missing), sent=True)
+
+    def lines(self) -> Iterator[bytes]:
+        with _network_errors(self._url):
+            yield from iter(self._response.readline, b"")
+
+    def answer(self) -> NodeAnswer:
+        body = _decode(self.read(ANSWER_BYTES_MAX + 1))
+        return NodeAnswer(self.status, body, self.headers.get("Location"), self.headers.get("Link"), self.retry_after_s)
+
+    @property
+    def retry_after_s(self) -> int | None:
+        seconds = self.headers.get("Retry-After", "")
+        return int(seconds) if seconds.isdecimal() and len(seconds) < 10 else None
+
+
+def connection_to(base_url: str, timeout_s: float, *, verify: bool = True) -> HTTPConnection:
+    parts = urlsplit(base_url)
+    if parts.scheme == "https":
+        if verify:
+            tls = trust.tls_context(base_url)
+        else:
+            from node.crypto.tls import unverified_context  # a top-level import would slow down every command
+
+            tls = unverified_context()
+        return HTTPSConnection(parts.hostname or "", parts.port or 443, timeout=timeout_s, context=tls, blocksize=BLOCK_BYTES)
+    return HTTPConnection(parts.hostname or "", parts.port or 80, timeout=timeout_s, blocksize=BLOCK_BYTES)
+
+
+def _closed_by_peer(idle: socket) -> bool:
+    """An idle connection becomes readable only when the other side closes it."""
+    poll = select.poll()
+    poll.register(idle, select.POLLIN)
+    return bool(poll.poll(0))
+
+
+@contextmanager
+def _network_errors(base_url: str, *, sent: bool = True) -> Iterator[None]:
+    """Converts network errors to ``NodeSilent``. They would otherwise look like disk errors, as both are ``OSError``."""
+    try:
+        yield
+    except (OSError, HTTPException) as error:
+        raise silence(base_url, error, sent=sent) from error
+
+
+def silence(base_url: str, error: Exception, *, sent: bool) -> NodeSilent:
+    return NodeSilent(f"{base_url} does not answer: {_plain(error)}", sent=sent)
+
+
+def _decode(raw: bytes) -> object:
+    if len(raw) > ANSWER_BYTES_MAX:
+        raise NodeSilent(f"the answer is larger than {ANSWER_BYTES_MAX} bytes", sent=True)
+    try:
+        return json.loads(raw) if raw else {}
+    except ValueError:
+        return {}
+
+
+def _plain(error: Exception) -> str:
+    if isinstance(error, TimeoutError):
+        return "timed out"
+    if isinstance(error, ConnectionRefusedError):
+        return "nothing listens there"
+    if isinstance(error, SSLCertVerificationError):
+        return (
+            f"its certificate is not accepted: {error.verify_message}; for a private CA, use SSL_CERT_FILE or login --ca-file"
+        )
+    return str(error) or type(error).__name__
+
+
+def get(base_url: str, path: str, timeout_s: float = TIMEOUT_S, *, local: bool = False) -> NodeAnswer:
+    """Sends a GET. With ``local``, the node answers without consulting a majority, so the result may be stale."""
+    return request(base_url, "GET", path, headers=LOCAL if local else None, timeout_s=timeout_s)
+
+
+def get_pages(base_url: str, path: str, what: str, shape: type[Paged], cursor_query: str = "&cursor=") -> Iterator[Paged]:
+    """Yields the pages of a listing. Each later page is requested with ``cursor_query`` and the cursor after ``path``."""
+    yield (page := get(base_url, path).require(what, shape))
+    while page["next"] is not None:
+        yield (page := get(base_url, path + cursor_query + quote(page["next"])).require(what, shape))
+
+
+def get_even_if_incomplete(base_url: str, path: str, *, local: bool = False) -> NodeAnswer:
+    """Like ``get``, but also works on a half-restored repository. ``path`` must have a query string. Older nodes reject
+    ``incomplete=true``, so that parameter is added only after a 409 response."""
+    answer = get(base_url, path, local=local)
+    return get(base_url, f"{path}&incomplete=true", local=local) if answer.status == 409 else answer
+
+
+def at_once(call: Callable[[Item], Result], items: Sequence[Item]) -> list[Result]:
+    """Applies the function to all items in parallel, and returns the results in the order of the items."""
+    if not items:
+        return []
+    with ThreadPoolExecutor(max_workers=min(16, len(items))) as pool:
+        return list(pool.map(call, items))
+
+
+def first_alive(urls: Iterable[str], timeout_s: float = PROBE_S, *, local: bool = True) -> str:
+    """Returns the first node that answers. ``local`` is true if the nodes belong to a cluster started by ``gitquorum up``.
+
+    Raises:
+        CommandError: UNAVAILABLE.
+    """
+    asked = list(urls)
+    advice = "start the cluster with: gitquorum up" if local else "check the network, and that the nodes are running"
+    reason = f"no node answers ({', '.join(asked)}); {advice}"
+    for url in asked:
+        try:
+            if request(url, "GET", "/livez", timeout_s=timeout_s, unknown=True).ok:
+                return url
+        except NodeSilent as error:
+            if error.tls_failed:
+                reason = str(error)
+    raise CommandError(reason, Exit.UNAVAILABLE)
+
+
+def not_a_node(url: str, answer: NodeAnswer) -> CommandError:
+    found = f"it redirects to {answer.location}" if answer.location else f"HTTP {answer.status}"
+    return CommandError(f"no gitquorum node answers at {url} ({found}); check the URL and its path", Exit.UNAVAILABLE)
+
+
+def refuse(answer: NodeAnswer, what: str) -> CommandError:
+    """Converts an error response to a ``CommandError``. The HTTP status determines the exit code."""
+    codes = {404: Exit.NOT_FOUND, 410: Exit.NOT_FOUND, 422: Exit.USAGE, 400: Exit.USAGE}
+    code = codes.get(answer.status, Exit.UNAVAILABLE if answer.status in (429, 503, 504) else Exit.FAILED)
+    said = answer.reason
+    if answer.status == 401:
+        said = f"{said} {WHERE_TOKENS_ARE}"
+    elif answer.status == 404 and answer.problem.get("title", said) != said:
+        said = f"{answer.problem['title']}. {said}"  # include the title, because the reason may not state the cause
+    return CommandError(f"{what}: {said}", code)

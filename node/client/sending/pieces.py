@@ -1,0 +1,152 @@
+"""Sends refs and their history to a repository during an import or a restore. A large history is sent in several pieces.
+
+Temporary refs point to the pieces already sent (``node/protocol/model/names.py``). These refs protect the pieces from
+garbage collection, and let a rerun resume. They also mark the repository as incomplete until ``Sender.finish`` deletes them.
+"""
+
+from collections.abc import Iterable, Iterator, Mapping
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+from typing import Literal, TypeVar
+from urllib.parse import quote
+
+from node.answers.history import HistoryAnswer
+from node.answers.repositories import RefPage, Repository
+from node.client.rest import get, get_even_if_incomplete
+from node.client.sending.local import LocalRepository
+from node.client.sending.push import MEGABYTE
+from node.client.sending.ref_batches import may_be_split, portions, written
+from node.client.sending.splitter import Splitter
+from node.command.output import CommandError, Exit, Output
+from node.command.repo.repositories import counted, path_of, repository_name
+from node.protocol.features import Feature
+from node.protocol.levels import LOWEST
+from node.protocol.model.names import INCOMPLETE_PREFIXES, PIECES_PREFIXES, TEMPORARY_PREFIXES
+from node.protocol.model.object_format import ObjectFormat, is_zero
+
+REFS_PAGE = 1000
+PACK_BYTES_MAX = 2 * 1024**3
+"""The default pack size limit, used if an older node does not report its own limit."""
+
+Listing = TypeVar("Listing", RefPage, HistoryAnswer)
+
+
+class Sender:
+    """Methods raise ``CommandError`` and ``NodeSilent``."""
+
+    def __init__(
+        self, url: str, name: str, git_dir: Path, output: Output, *, purpose: Literal["import", "restore"], live: bool = False
+    ) -> None:
+        """The repository must exist. If ``live`` is set, the repository is already complete and is never marked incomplete."""
+        path = path_of(repository_name(name))
+        found = get(url, path).require(name, Repository)
+        self.limits = found.get("limits", {})
+        self.refs = refs_of(url, name)
+        """The repository's refs, including the changes that this sender has made."""
+        self.changes = 0
+        """The number of changes that this sender has committed."""
+        self.missing_files = False
+        """If true, pushes may refer to large files that the repository does not have (L4)."""
+        self._url, self._name, self._output = url, name, output
+        self._local = LocalRepository(git_dir)
+        usual, lowest = PIECES_PREFIXES if live else INCOMPLETE_PREFIXES
+        self._level = self.limits.get("level", LOWEST)
+        self._prefix = f"{usual if Feature.MORE_REFS.allowed_at(self._level) else lowest}{purpose}/"
+        self._own_prefixes = tuple(f"{prefix}{purpose}/" for prefix in TEMPORARY_PREFIXES)
+        self._needs_marker = not live
+
+    def write(self, refs: Mapping[str, str], head: str | None, *, unfinished: bool = False) -> None:
+        """Creates or moves refs. ``unfinished`` marks the repository as incomplete even if the refs fit into one push."""
+        if not (changed := {ref: oid for ref, oid in refs.items() if self.refs.get(ref) != oid}):
+            return
+        if self._needs_marker and (unfinished or may_be_split(changed)):  # slow nodes can force a split of even a single batch
+            self.mark_incomplete()
+            # The refs from a backup may include the marker ref that was just written.
+            changed = {ref: oid for ref, oid in changed.items() if self.refs.get(ref) != oid}
+        tips, scratch = set(changed.values()), self._local.path / "piece.pack"
+        splitter = Splitter(self._local, self.refs.values(), self.limits.get("pack_bytes_max", PACK_BYTES_MAX), scratch)
+        try:
+            pack = splitter.whole(tips) or self._send_pieces(splitter, tips)
+            self._push(changed, pack, head)
+        finally:
+            scratch.unlink(missing_ok=True)
+
+    def mark_incomplete(self) -> None:
+        """Marks the repository as incomplete before any data is sent. The marker is a ref that points to the empty tree.
+
+        A hook or the caller's role may forbid the marker ref but allow all other refs, so a refusal only causes a warning.
+        """
+        needed, self._needs_marker = self._needs_marker, False
+        if not needed or any(ref.startswith(self._prefix) for ref in self.refs):
+            return
+        try:
+            self.write(self._temporary([self._local.run("mktree")]), None)
+        except CommandError as error:
+            if error.code is not Exit.FAILED:
+                raise
+            self._output.warning(f"{self._name} is not marked as incomplete, so clients can clone a part of it: {error}")
+
+    def delete(self, refs: Iterable[str]) -> None:
+        self._push({ref: ObjectFormat.of(self.refs[ref]).zero for ref in refs}, None)
+
+    def finish(self) -> None:
+        """Deletes the temporary refs, including those of an earlier run. The repository is then complete."""
+        self.delete([ref for ref in self.refs if ref.startswith(self._own_prefixes)])
+
+    def _send_pieces(self, splitter: Splitter, tips: set[str]) -> Path:
+        """Sends every piece except the last, and returns the last piece's pack. Packing overlaps with sending."""
+        what = f"{self._name} is larger than pack_bytes_max, and sending it in pieces"
+        refusal = Feature.INCOMPLETE_REPOSITORIES.refusal(what, self._level)
+        if refusal and self._prefix.startswith(INCOMPLETE_PREFIXES):
+            raise CommandError(refusal)
+        self._output.progress(f"{self._name} is larger than one push may be, so it is sent in pieces")
+        pieces, number, sent_bytes = splitter.pieces(tips), 0, 0
+        piece = next(pieces)
+        with ThreadPoolExecutor(1) as packer:
+            while piece.tips:
+                pack = piece.pack.replace(piece.pack.with_suffix(".sending"))
+                number, sent_bytes, following = number + 1, sent_bytes + pack.stat().st_size, packer.submit(pieces.__next__)
+                try:
+                    self._push(self._temporary(piece.tips), pack)
+                finally:
+                    pack.unlink()
+                total = max(splitter.total_bytes, sent_bytes) / MEGABYTE
+                self._output.progress(f"{self._name}: piece {number} stored, {sent_bytes / MEGABYTE:,.1f} of {total:,.1f} MB")
+                piece = following.result()
+        return piece.pack
+
+    def _temporary(self, oids: Iterable[str]) -> dict[str, str]:
+        return {self._prefix + oid: oid for oid in oids if self._prefix + oid not in self.refs}
+
+    def _push(self, refs: Mapping[str, str], pack: Path | None, head: str | None = None) -> None:
+        done = 0
+        for portion in portions(refs, head):
+            for _ in written(
+                self._url, self._name, portion, pack, self._output, old=self.refs, missing_files=self.missing_files
+            ):
+                self.changes, pack = self.changes + 1, None
+            for ref, oid in portion.items():
+                if is_zero(oid):
+                    del self.refs[ref]
+                else:
+                    self.refs[ref] = oid
+            if (done := done + len(portion)) < len(refs):
+                self._output.progress(f"{self._name}: {done:,} of {counted(len(refs), 'ref')} written")
+
+
+def refs_of(url: str, name: str) -> dict[str, str]:
+    path = f"{path_of(repository_name(name))}/refs?limit={REFS_PAGE}"
+    return {
+        each["name"]: each["oid"]
+        for page in all_pages(url, path, "cursor", f"the refs of {name} cannot be read", RefPage)
+        for each in page["refs"]
+    }
+
+
+def all_pages(url: str, path: str, parameter: str, failed: str, shape: type[Listing]) -> Iterator[Listing]:
+    following = ""
+    while True:
+        yield (page := get_even_if_incomplete(url, path + following).require(failed, shape))
+        if page["next"] is None:
+            return
+        following = f"&{parameter}={quote(str(page['next']))}"

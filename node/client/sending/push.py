@@ -1,0 +1,116 @@
+"""Sends one atomic push that writes many refs.
+
+``git push`` would first compare the tags with each other, which takes minutes for 25,000 tags. This module only lists the refs,
+and sends a prebuilt pack.
+Reference: gitprotocol-pack(5).
+"""
+
+from collections.abc import Iterator, Mapping
+from pathlib import Path
+
+from api.git.pkt import FLUSH_PKT, pkt
+from node.client.push_report import read_report
+from node.client.repeats import Repeats
+from node.client.rest import GATEWAY_ERRORS, Connection, NodeSilent, Response, authorization, has_quorum
+from node.command.output import CommandError, Exit, Output
+from node.protocol.model.metadata_refs import RESTORE_OPTION, is_metadata
+from node.protocol.model.object_format import ObjectFormat, is_zero
+
+CAPABILITIES = "report-status side-band-64k atomic agent=gitquorum-import"
+SILENCE_S = 60.0
+"""A node that is processing a push sends a keepalive every five seconds."""
+PIECE_BYTES = 256 * 1024
+MEGABYTE = 1024**2
+PROGRESS_BYTES = 64 * MEGABYTE
+
+
+def push(
+    url: str,
+    name: str,
+    refs: Mapping[str, str],
+    pack: Path | None,
+    output: Output,
+    *,
+    old: Mapping[str, str] | None = None,
+    missing_files: bool = False,
+) -> None:
+    """Pushes the refs, and returns once a quorum has stored the push. ``pack`` is ``None`` if no new objects are needed.
+
+    ``old`` maps existing refs to their current values. An all-zero new value deletes a ref. ``missing_files`` acts like
+    ``git push -o missing-files``.
+
+    Raises:
+        CommandError: code UNKNOWN if the refs may still be written. Any other code means that they will never be written.
+    """
+    connection = Connection(url, SILENCE_S)
+    object_format = ObjectFormat.of(next(iter(refs.values())))
+    head = _commands(refs, old or {}, object_format, missing_files=missing_files)
+    head += b"" if pack or all(map(is_zero, refs.values())) else object_format.empty_pack
+    size = len(head) + (pack.stat().st_size if pack else 0)
+    headers = {
+        "Content-Type": "application/x-git-receive-pack-request",
+        "Accept": "application/x-git-receive-pack-result",
+        "Content-Length": str(size),
+        **authorization(url),
+    }
+    repeats = Repeats(lambda: has_quorum(url))
+    try:
+        while True:
+            body = _Body(head, pack, output)
+            with connection.request("POST", f"/{name}.git/git-receive-pack", headers, body) as answer:
+                if answer.status in GATEWAY_ERRORS:
+                    raise NodeSilent(f"a proxy returned HTTP {answer.status}", sent=True)
+                if answer.status == 200:
+                    return _finish(answer, output)
+                said = answer.read(1000).decode("utf-8", "replace").strip() or f"the node returned HTTP {answer.status}"
+            if answer.status not in (429, 503) or answer.retry_after_s is None or not repeats.again(said, answer.retry_after_s):
+                raise CommandError(said)
+    except NodeSilent as error:
+        reason = str(error)
+        if body.sent < size:
+            raise CommandError(f"the node received {body.sent} of {size} bytes: {reason}", Exit.UNAVAILABLE) from error
+        raise CommandError(f"outcome unknown: {reason}; check with: gitquorum repo show {name}", Exit.UNKNOWN) from error
+    finally:
+        connection.close()
+
+
+class _Body:
+    """Yields the request body in chunks, and counts the bytes sent."""
+
+    def __init__(self, head: bytes, pack: Path | None, output: Output) -> None:
+        self.sent = 0
+        self._head = head
+        self._pack = pack
+        self._output = output
+
+    def __iter__(self) -> Iterator[bytes]:
+        yield self._head
+        self.sent = len(self._head)
+        if self._pack is None:
+            return
+        total = self._pack.stat().st_size
+        with self._pack.open("rb") as file:
+            while piece := file.read(PIECE_BYTES):
+                yield piece
+                before, self.sent = self.sent, self.sent + len(piece)
+                if self.sent // PROGRESS_BYTES > before // PROGRESS_BYTES:
+                    self._output.progress(f"sent {self.sent // MEGABYTE} of {total // MEGABYTE} MB")
+
+
+def _commands(refs: Mapping[str, str], old: Mapping[str, str], object_format: ObjectFormat, *, missing_files: bool) -> bytes:
+    zero = object_format.zero
+    lines = [f"{old.get(ref, zero)} {oid} {ref}".encode() for ref, oid in refs.items()]
+    options = pkt(b"missing-files") * missing_files + pkt(RESTORE_OPTION) * all(map(is_metadata, refs))
+    lines[0] += f"\0{CAPABILITIES} object-format={object_format.value}{' push-options' if options else ''}".encode()
+    return b"".join(map(pkt, lines)) + FLUSH_PKT + (options and options + FLUSH_PKT)
+
+
+def _finish(answer: Response, output: Output) -> None:
+    """Reads the node's report to its end, and shows its progress messages. Raises ``CommandError`` if the push was refused."""
+
+    def show(_: int, said: bytes) -> None:
+        for line in said.decode("utf-8", "replace").splitlines():
+            output.progress(f"  remote: {line.strip()}")
+
+    if not read_report(answer.read, show):
+        raise CommandError("outcome unknown: the node's report was cut short", Exit.UNKNOWN)

@@ -1,0 +1,124 @@
+"""Manages the trusted certificate authorities, both for a command's own requests and for its git subprocesses."""
+
+import atexit
+import os
+import re
+import shlex
+import ssl
+import tempfile
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
+from functools import cache, lru_cache
+from hashlib import sha256
+from pathlib import Path
+from typing import IO
+
+from node.client import store
+from node.command.output import CommandError, Exit
+from node.common.text.files import decode, read_limited
+
+_CERTIFICATE = re.compile(r"-----BEGIN CERTIFICATE-----[\w\s+/=]+-----END CERTIFICATE-----", re.ASCII)
+_chosen: list[Path | None] = []
+_local: list[tuple[Path, Callable[[str], bool]]] = []
+
+
+@contextmanager
+def trusting(file: Path | None) -> Iterator[None]:
+    """Uses this CA for every node, including those that have no saved login."""
+    _chosen.append(file)
+    try:
+        yield
+    finally:
+        _chosen.pop()
+
+
+@contextmanager
+def trusting_own(file: Path, is_member: Callable[[str], bool]) -> Iterator[None]:
+    """Trusts the cluster's own CA for the members' URLs. Commands use this when they run on a node's machine."""
+    _local.append((file, is_member))
+    try:
+        yield
+    finally:
+        _local.pop()
+
+
+def ca_file(url: str) -> Path | None:
+    if not url.startswith("https:"):
+        return None
+    if _chosen and _chosen[-1]:
+        return _chosen[-1]
+    for file, is_member in _local:
+        if is_member(url):
+            return file
+    if (login := store.find(url)) and login.ca_file.exists():
+        return login.ca_file
+    return _named_file()
+
+
+def _named_file() -> Path | None:
+    named = os.environ.get("SSL_CERT_FILE") or os.environ.get("GIT_SSL_CAINFO")
+    return Path(named) if named and os.access(named, os.R_OK) and os.path.isfile(named) else None
+
+
+@cache
+def _joined(*files: Path) -> IO[bytes]:
+    """git takes only one file. The cache keeps the temporary file until the command ends."""
+    joined = tempfile.NamedTemporaryFile(prefix="gitquorum-ca-")  # noqa: SIM115
+    joined.write(b"\n".join(map(_plain, files)))
+    joined.flush()
+    atexit.register(joined.close)
+    return joined
+
+
+def _plain(file: Path) -> bytes:
+    """Returns a PEM file in UTF-8 with LF line endings, which git's TLS library needs."""
+    return decode(file.read_bytes(), file, errors="replace").encode()
+
+
+def git_settings(url: str) -> list[tuple[str, str]]:
+    """Returns git settings that point to the CA certificates. Most builds of git ignore OpenSSL's environment variables."""
+    file, folder = ca_file(url), os.environ.get("SSL_CERT_DIR")
+    if any(file == own for own, _ in _local):  # any member may have a certificate from another CA instead
+        folder = folder or ssl.get_default_verify_paths().capath
+        if file and (named := _named_file()):
+            file = Path(_joined(file, named).name)
+    with suppress(OSError):  # git reports a file that it cannot read.
+        if file and _plain(file) != file.read_bytes():
+            file = Path(_joined(file).name)
+    settings = {"sslCAInfo": file, "sslCAPath": folder}
+    return [(f"http.{url}.{name}", os.path.abspath(path)) for name, path in settings.items() if url and path]
+
+
+def tls_context(url: str) -> ssl.SSLContext:
+    file, certificates = ca_file(url), ""
+    with suppress(CommandError, OSError, ValueError):  # if the CA file is unreadable, the system's CAs may be enough
+        certificates = read_ca(file) if file else ""
+    return _context(certificates)
+
+
+@lru_cache(maxsize=1)
+def _context(certificates: str) -> ssl.SSLContext:
+    """Builds the TLS context. It is cached, because loading the system's authorities takes longer than a request."""
+    context = ssl.create_default_context()
+    if certificates:
+        context.load_verify_locations(cadata=certificates)
+    return context
+
+
+def fingerprint_of(certificate: str) -> str:
+    """Returns the SHA-256 fingerprint of one PEM certificate. Raises ``ValueError``."""
+    return f"sha256:{sha256(ssl.PEM_cert_to_DER_cert(certificate)).hexdigest()}"
+
+
+def read_ca(path: Path) -> str:
+    """The certificates in a PEM or DER file, as PEM."""
+    with path.open("rb") as file:
+        content = read_limited(file, path)
+    if content.startswith(b"\x30\x82"):
+        return ssl.DER_cert_to_PEM_cert(content)
+    if found := _CERTIFICATE.findall(decode(content, path, errors="replace")):
+        return "\n".join(found) + "\n"
+    if b"BEGIN TRUSTED CERTIFICATE" in content:  # dropping its trust settings could trust a CA that the file rejects
+        advice = f"convert the CA's certificate with: openssl x509 -in {shlex.quote(str(path))} -out plain-ca.pem"
+        raise CommandError(f"{path} has OpenSSL's trust settings, which are not supported; {advice}", Exit.USAGE)
+    raise CommandError(f"{path} contains no certificate in PEM or DER format", Exit.USAGE)

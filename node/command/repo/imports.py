@@ -1,0 +1,107 @@
+"""``gitquorum repo import``: the options and the output. ``repository.py`` does the work."""
+
+import os
+from typing import Annotated, Any
+
+import typer
+
+from node.client.rest import linearizable_reads
+from node.command.options import ClientUrl, NodeUrl
+from node.command.output import CommandError, Exit, Output
+from node.command.repo.repositories import clone_url
+from node.importing.hosts.owner import import_all
+from node.importing.report import listed, show_losses
+from node.importing.repository import Job, import_repository, pruned_refs
+
+JOBS = 4
+NOT_COPIED = ["releases", "topics", "wiki", "issues", "pull_requests"]
+"""What the import of a single URL leaves at a host."""
+
+
+@linearizable_reads()
+def import_(
+    url: NodeUrl,
+    source: Annotated[str, typer.Argument(help="URL or folder, as for git clone. With --all, an owner's URL.", metavar="URL")],
+    name: Annotated[
+        str | None, typer.Argument(help="owner/name. With --all, only an owner, which is optional.", metavar="OWNER/REPO")
+    ],
+    output: Output,
+    *,
+    all_: Annotated[
+        bool,
+        typer.Option(
+            "--all",
+            help="Import every repository of an owner on GitHub, Gitea or GitLab. Set GITQUORUM_SOURCE_TOKEN for private ones.",
+        ),
+    ] = False,
+    jobs: Annotated[
+        int | None, typer.Option(min=1, max=16, help=f"With --all: how many imports run at once. Default: {JOBS}.")
+    ] = None,
+    exclude: Annotated[
+        list[str] | None,
+        typer.Option(metavar="PATTERN", help="With --all: leave out these repositories, such as 'old-*'. Repeatable."),
+    ] = None,
+    update: Annotated[
+        bool, typer.Option("--update", help="Bring an imported repository up to date. What was changed here stays.")
+    ] = False,
+    prune: Annotated[
+        bool, typer.Option("--prune", help="With --update: overwrite changes made here, and delete what the source lacks.")
+    ] = False,
+    dry_run: Annotated[
+        bool, typer.Option("--dry-run", help="With --prune: only show what would be deleted or overwritten.")
+    ] = False,
+    allow_unrelated: Annotated[
+        bool,
+        typer.Option("--allow-unrelated-histories", help="Continue or update a repository that came from another source."),
+    ] = False,
+    skip_invalid_refs: Annotated[
+        bool, typer.Option("--skip-invalid-refs", help="Leave out refs whose names are too long or not UTF-8.")
+    ] = False,
+    missing_files: Annotated[bool, typer.Option("--missing-files", help="Skip files that the source has lost.")] = False,
+    client_url: ClientUrl = "",
+) -> dict[str, Any]:
+    """Copy a repository from another Git server: branches, tags, notes, default branch and large files.
+
+    Only --all also copies releases, topics and wikis.
+    It needs space for the whole repository in TMPDIR, or with --update in ~/.cache/gitquorum/imports.
+    If the command is interrupted, run it again.
+    """
+    if prune and not update:
+        raise CommandError("--prune needs --update", Exit.USAGE)
+    if dry_run and not prune:
+        raise CommandError("--dry-run needs --update --prune", Exit.USAGE)
+    if allow_unrelated and all_:
+        raise CommandError(
+            "--allow-unrelated-histories cannot be used with --all; import that repository on its own", Exit.USAGE
+        )
+    if not all_ and (name is None or jobs is not None):
+        problem = "--jobs needs --all" if name else "name the new repository as OWNER/REPO, or add --all for an owner's URL"
+        raise CommandError(problem, Exit.USAGE)
+    if exclude and not all_:
+        raise CommandError("--exclude needs --all", Exit.USAGE)
+    name = name or ""
+    job = Job(
+        source,
+        name,
+        update=update,
+        prune=prune,
+        allow_unrelated=allow_unrelated,
+        skip_invalid_refs=skip_invalid_refs,
+        missing_files=missing_files,
+        client_url=client_url,
+    )
+    if all_:
+        return import_all(url, job, output, jobs=jobs or JOBS, exclude=exclude or (), dry_run=dry_run)
+    if dry_run:
+        return show_losses({name: pruned_refs(url, job, output)}, output)
+    report = import_repository(url, job, output)
+    advice = [f"clone it with: git clone {clone_url(client_url or url, name)}"] if report.created else []
+    if report.created and not os.path.exists(source):
+        advice.insert(0, "only Git data was copied; --all with the owner's URL also copies releases, topics and wikis")
+    result = report.as_json() | {"not_copied": NOT_COPIED}
+    output.result(result, "\n".join([report.summary(), *listed(report.left_out), *advice]))
+    for warning in report.warnings:
+        output.warning(warning)
+    if report.problem:
+        raise CommandError(report.problem)
+    return result

@@ -1,0 +1,248 @@
+"""Sends HTTP requests to the source server of an import. Follows pagination, repeats a request that may succeed later, and
+waits when it hits a rate limit.
+
+The token is sent only to URLs that are built from the user's argument, and to redirects that stay on the same origin. Only the
+query string of a ``Link`` header is used. Like git, this module takes its proxy from the environment.
+
+References: "Rate limits for the REST API" (GitHub), "User and IP rate limits" (GitLab), "API Usage" (Gitea).
+"""
+
+import json
+import re
+import socket
+import threading
+import time
+from base64 import b64encode
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import contextmanager, suppress
+from dataclasses import dataclass
+from email.message import Message
+from email.utils import parsedate_to_datetime
+from http.client import HTTPException, HTTPResponse, IncompleteRead, InvalidURL
+from ssl import SSLCertVerificationError
+from typing import TypeVar
+from urllib.error import URLError
+from urllib.parse import urljoin, urlsplit
+from urllib.request import HTTPHandler, HTTPSHandler, OpenerDirector, ProxyHandler, Request
+
+import msgspec
+
+from node.client.rest import silence
+from node.client.urls import is_loopback
+from node.command.output import CommandError, Exit, Output
+from node.command.repo.repositories import next_page
+from node.common.backoff import Backoff
+
+TOKEN_VARIABLE = "GITQUORUM_SOURCE_TOKEN"
+TIMEOUT_S = 60.0
+TRIES = 6
+PAGES_MAX = 2000
+WAIT_S_MAX = 3700.0
+"""GitHub's limits are reset every hour."""
+AFTER_ERROR, AFTER_LIMIT = Backoff(1.0, WAIT_S_MAX), Backoff(60.0, WAIT_S_MAX)
+"""The waits after a server error, and after a rate limit that has no reset time. GitHub recommends a minute for the latter."""
+MESSAGE_LENGTH_MAX = 300
+ANSWER_BYTES_MAX, REFS_BYTES_MAX = 64 * 1024**2, 1000
+REDIRECTS = (301, 302, 303, 307, 308)
+
+Item = TypeVar("Item")
+
+
+class Interrupted(Exception):
+    """A request has failed in a way that a repetition may cure."""
+
+
+class ListTooLong(CommandError):
+    """The source refuses a later page. GitHub lists only a repository's newest 1,000 or 10,000 releases."""
+
+
+@dataclass(frozen=True, slots=True)
+class Response:
+    url: str
+    status: int
+    headers: Message
+    body: bytes
+
+    @property
+    def reason(self) -> str:
+        """The status, with the server's message or the target of its redirect."""
+        message = self.headers.get("Location") and f"a redirect to {self.headers['Location'].partition('?')[0]}"
+        with suppress(ValueError, AttributeError):
+            problem = json.loads(self.body)
+            message = problem.get("message") or problem.get("error_description") or problem.get("error") or message
+        return f"HTTP {self.status}" + (f" ({str(message)[:MESSAGE_LENGTH_MAX]})" if message else "")
+
+    @property
+    def is_advertisement(self) -> bool:
+        """Whether this is the first answer of a clone. A sign-in page may also have status 200."""
+        return self.status == 200 and self.headers.get_content_type() == "application/x-git-upload-pack-advertisement"
+
+    @property
+    def has_refs(self) -> bool:
+        return bool(re.search(rb"[0-9a-f]{40} (HEAD|refs/)", self.body))
+
+    def refusal(self) -> CommandError:
+        return CommandError(f"{self.url.partition('?')[0]} returned {self.reason}")
+
+    def decoded(self, shape: type[Item], what: str) -> Item:
+        try:
+            return msgspec.json.decode(self.body, type=shape)
+        except (msgspec.DecodeError, UnicodeDecodeError) as error:
+            raise CommandError(f"{self.url} is not {what}: {error}") from error
+
+
+IsFinal = Callable[[Response], bool]
+"""Tells that an error is the source's real answer, although its status suggests a repetition."""
+
+
+class SourceApi:
+    """A thread-safe API client. Setting the ``stopping`` event makes any wait raise ``KeyboardInterrupt``."""
+
+    def __init__(self, token: str, output: Output, stopping: threading.Event) -> None:
+        self.token, self._output, self._stopping = token, output, stopping
+
+    @property
+    def authorization(self) -> dict[str, str]:
+        return {"Authorization": f"Bearer {self.token}"} if self.token else {}
+
+    def get(self, url: str) -> Response:
+        return self.patiently(lambda: _get_json(url, {"Accept": "application/json", **self.authorization}))
+
+    def get_moved(self, url: str) -> Response:
+        """Like ``get``, but follows one redirect within the same origin, as for a renamed repository."""
+        found = self.get(url)
+        target = urljoin(url, found.headers.get("Location", ""))
+        return self.get(target) if found.status in REDIRECTS and origin_of(target) == origin_of(url) else found
+
+    def items(self, first: Response, shape: type[Item], what: str) -> Iterator[Item]:
+        """Yields the items of the first page and of all later pages. An empty page is not the end, because Gitea filters after
+        paging."""
+        page, seen = first, {first.url}
+        while page.status == 200:
+            yield from page.decoded(list[shape], f"a list of {what}")  # type: ignore[valid-type]
+            if (link := next_page(", ".join(page.headers.get_all("Link", [])))) is None:
+                return
+            url = f"{first.url.partition('?')[0]}?{link.partition('?')[2]}"
+            if url in seen or len(seen) == PAGES_MAX:
+                raise CommandError(f"the list at {first.url} has not ended after {len(seen):,} pages")
+            seen.add(url)
+            page = self.get(url)
+        kind = ListTooLong if page.status == 422 and page is not first else CommandError
+        raise kind(f"{page.url} returned {page.reason}")
+
+    def begin_clone(self, clone_url: str, user: str, is_final: IsFinal | None = None) -> Response:
+        """Sends the first request of a clone with the token, and returns the beginning of the answer."""
+        basic = b64encode(f"{user}:{self.token}".encode()).decode()
+        return self._advertisement(clone_url, {"Authorization": f"Basic {basic}"} if self.token else {}, is_final)
+
+    def allows_anonymous_clone(self, clone_url: str) -> bool:
+        return self._advertisement(clone_url, {"Git-Protocol": "version=2"}).is_advertisement
+
+    def refuses_guests(self, url: str) -> bool:
+        return self.patiently(lambda: _get(url, {}, REFS_BYTES_MAX)).status in (401, 403)
+
+    def _advertisement(self, clone_url: str, headers: Mapping[str, str], is_final: IsFinal | None = None) -> Response:
+        url = f"{clone_url}/info/refs?service=git-upload-pack"
+        return self.patiently(lambda: _get(url, headers, REFS_BYTES_MAX), is_final)
+
+    def patiently(self, attempt: Callable[[], Response], is_final: IsFinal | None = None) -> Response:
+        """Repeats ``attempt`` until its response is final, at most ``TRIES`` times."""
+        for tried in range(TRIES):
+            try:
+                response = attempt()
+            except Interrupted as error:
+                problem, wait_s = str(error), AFTER_ERROR.after_failures(tried + 1)
+            else:
+                if (asked_s := wait_for(response, tried)) is None or (is_final and is_final(response)):
+                    return response
+                problem, wait_s = str(response.refusal()), asked_s
+            if tried == TRIES - 1 or wait_s > WAIT_S_MAX:
+                break
+            self.pause(problem, wait_s)
+        raise CommandError(f"{problem}; try again later", Exit.UNAVAILABLE)
+
+    def pause(self, problem: str, wait_s: float) -> None:
+        self._output.progress(f"{problem}; trying again in {wait_s:,.0f} s")
+        if self._stopping.wait(wait_s):
+            raise KeyboardInterrupt
+
+
+def wait_for(response: Response, tried: int) -> float | None:
+    """Returns the seconds to wait before the request is repeated, or ``None`` if the response is final."""
+    headers = response.headers
+    is_error = response.status == 408 or (response.status >= 500 and response.status != 501)
+    if not (is_error or response.status in (403, 429)):
+        return None
+    if (after := headers.get("Retry-After", "")).isdecimal():
+        return float(after)
+    now = _time_of(headers.get("Date", "")) or time.time()  # rate limits expire according to the server's clock
+    if retry_at := _time_of(after):
+        return max(retry_at - now, 0) + 1
+    for prefix in ("X-RateLimit", "RateLimit"):  # GitHub uses the first prefix, and GitLab uses the second
+        if headers.get(f"{prefix}-Remaining") == "0" and (reset_at := headers.get(f"{prefix}-Reset", "")).isdecimal():
+            return max(float(reset_at) - now, 0) + 1
+    if is_error:
+        return AFTER_ERROR.after_failures(tried + 1)
+    return AFTER_LIMIT.after_failures(tried + 1) if response.status == 429 or b"rate limit" in response.body.lower() else None
+
+
+def _time_of(date: str) -> float | None:
+    try:
+        return parsedate_to_datetime(date).timestamp()
+    except ValueError:
+        return None
+
+
+def origin_of(url: str) -> tuple[str, str]:
+    parts = urlsplit(url)
+    return parts.scheme, parts.netloc.lower().removesuffix(":443" if parts.scheme == "https" else ":80")
+
+
+def _get_json(url: str, headers: Mapping[str, str]) -> Response:
+    found = _get(url, headers, ANSWER_BYTES_MAX)
+    if len(found.body) == ANSWER_BYTES_MAX:
+        raise CommandError(f"the answer of {url} exceeds {ANSWER_BYTES_MAX >> 20} MiB")
+    if found.status == 200 and "Content-Length" not in found.headers and found.body.lstrip()[:1] in b"[{":
+        try:
+            msgspec.json.decode(found.body, type=msgspec.Raw)
+        except msgspec.DecodeError as error:  # without a length, only the content shows that the connection ended early
+            raise Interrupted(f"the answer of {url.partition('?')[0]} is incomplete") from error
+    return found
+
+
+def _get(url: str, headers: Mapping[str, str], bytes_max: int) -> Response:
+    with opened(url, headers) as response:
+        return Response(url, response.status, response.headers, read(url, response, bytes_max))
+
+
+def opened(url: str, headers: Mapping[str, str]) -> HTTPResponse:
+    """Sends one GET. Like ``read``, it raises ``Interrupted``, or ``CommandError`` if a repetition cannot help."""
+    opener = OpenerDirector()  # this opener has no default handlers, so it returns redirects and errors as normal responses
+    opener.add_handler(ProxyHandler({} if is_loopback(url) else None))
+    opener.add_handler(HTTPSHandler() if url.startswith("https:") else HTTPHandler())
+    with _network_errors(url):
+        response: HTTPResponse = opener.open(Request(url, None, {"User-Agent": "gitquorum-import", **headers}), None, TIMEOUT_S)
+    return response
+
+
+def read(url: str, response: HTTPResponse, bytes_max: int) -> bytes:
+    """Reads ``bytes_max`` bytes, or fewer at the end of the body."""
+    with _network_errors(url):
+        if len(body := response.read(bytes_max)) < bytes_max and response.length:
+            raise IncompleteRead(body, response.length)
+    return body
+
+
+@contextmanager
+def _network_errors(url: str) -> Iterator[None]:
+    try:
+        yield
+    except (OSError, HTTPException, UnicodeError) as error:
+        cause = error.reason if isinstance(error, URLError) and isinstance(error.reason, Exception) else error
+        if isinstance(cause, InvalidURL | UnicodeError):  # the error would quote the query, which may be a signature
+            raise CommandError(f"{url.partition('?')[0]} is not a valid URL") from error
+        problem = str(silence(url.partition("?")[0], cause, sent=True))
+        is_unknown = isinstance(cause, socket.gaierror) and cause.errno == socket.EAI_NONAME
+        if is_unknown or isinstance(cause, SSLCertVerificationError):
+            raise CommandError(problem, Exit.UNAVAILABLE) from error
+        raise Interrupted(problem) from error

@@ -1,0 +1,181 @@
+"""Imports one listed repository with its settings, and later compares it with its source.
+
+A repository becomes public only if an anonymous client can clone its source. An update never makes an existing repository
+public, because the repository may contain commits that the source lacks, or an admin may have made it private. No import makes
+a repository internal, because other people have accounts here than at the source.
+"""
+
+import threading
+from contextlib import suppress
+from dataclasses import replace
+from functools import partial
+
+from node.answers.repositories import Repository
+from node.client.rest import get, refuse
+from node.client.sending.pieces import refs_of
+from node.command.output import CommandError, Output
+from node.command.repo.repositories import counted, path_of, repository_name
+from node.importing.hosts import states, topics
+from node.importing.hosts.api import AFTER_ERROR, SourceApi
+from node.importing.hosts.listing import Host
+from node.importing.hosts.plan import Move
+from node.importing.hosts.releases.copier import Copier
+from node.importing.repository import Job, import_repository, pruned_refs
+from node.importing.selection import select
+from node.importing.settings import visibility_of
+from node.importing.source import Remote
+from node.protocol.levels import LOWEST
+from node.protocol.model.outpost_refs import recovered_ref
+
+SHOWN_MAX = 3
+GIT_TRIES = 3
+
+
+class Mover:
+    """The methods run in several threads at once. Each thread works on a different ``Move``."""
+
+    def __init__(
+        self,
+        url: str,
+        wanted: Job,
+        host: Host,
+        api: SourceApi,
+        output: Output,
+        stopping: threading.Event,
+        *,
+        with_settings: bool,
+    ) -> None:
+        self._url, self._wanted, self._host, self._api = url, wanted, host, api
+        self._output, self._stopping, self._with_settings = output, stopping, with_settings
+        self._copiers: dict[str, Copier] = {}
+        self.saw_drafts = False
+        """Whether the source has shown the token any draft release."""
+
+    def run(self, move: Move) -> None:
+        if move.wiki_of and move.wiki_of.result == "refused":
+            move.refuse(f"the name of {move.wiki_of.name} was refused")
+            return
+        found = get(self._url, path_of(repository_name(move.name)))
+        if not found.ok and found.status not in (404, 410):
+            raise refuse(found, "nothing was imported")
+        if found.ok and (present := found.body_as(Repository)["repo_id"]).lower() != move.name.lower():
+            move.refuse(f"it is a former name of {present}")
+            return
+        job = replace(self._wanted, source=move.source, name=move.name, retry=partial(self._retry, move))
+        output = _Named(self._output, move.name, self._stopping)
+        copier = Copier(self._url, self._host, self._api, move, job, output)
+        releases = copier.read()
+        self.saw_drafts |= any(each.text.draft for each in releases.all)
+        was = visibility_of(self._url, move.name) if self._with_settings and found.ok else "private"
+        if self._with_settings:
+            public = self._visibility(move, exists=found.ok, was=was, restricted=releases.restricted)
+            job = replace(
+                job,
+                about=" ".join((move.hosted.description or "").split()) or None,
+                public=public,
+                archived=move.hosted.archived,
+            )
+        move.report = report = import_repository(self._url, job, output)
+        changed = report.written or report.deleted or report.uploaded or not found.ok
+        move.result = "unchanged" if not changed else "imported" if report.created else "updated"
+        move.notes += [*(f"left out: {line}" for line in report.left_out), *report.warnings]
+        if was != "private" and job.public is False:
+            move.notes.append("it is now private, because its source requires a sign-in")
+        if self._with_settings and releases.restricted and move.hosted.visibility != "private":
+            move.notes.append("it is private, because the source shows its releases or their files only to members")
+        elif self._with_settings and move.hosted.is_internal:
+            if was != "internal":
+                move.notes.append(f"to make it internal like its source: gitquorum repo edit {move.name} --internal")
+        elif self._with_settings and job.public is None and was != "public":
+            move.notes.append(f"it stays {was}; to make it public like its source: gitquorum repo edit {move.name} --public")
+        if report.problem:
+            move.fail(report.problem, "differs")
+        if not report.refs:
+            states.explain_empty(move)
+        if move.wiki_of is None:
+            changed = self._with_settings and topics.copy(self._url, self._host, self._api, move, output, prune=job.prune)
+            if (copier.copy(releases, may_be_archived=self._with_settings) or changed) and move.result == "unchanged":
+                move.result = "updated"
+            self._copiers[move.name] = copier
+
+    def losses(self, move: Move) -> list[str]:
+        """Describes what ``--prune`` would delete or overwrite, and writes nothing."""
+        if get(self._url, path_of(repository_name(move.name))).status in (404, 410):
+            return []
+        job = replace(self._wanted, source=move.source, name=move.name, retry=partial(self._retry, move))
+        output = _Named(self._output, move.name, self._stopping)
+        found = pruned_refs(self._url, job, output)
+        if move.wiki_of:
+            return found
+        if self._with_settings:
+            found += topics.losses(self._url, self._host, self._api, move)
+        return found + Copier(self._url, self._host, self._api, move, job, output).losses()
+
+    def _retry(self, move: Move, failures: int) -> bool:
+        """Git does not tell why it has failed. It is tried again if the source now accepts the first request of a clone."""
+        with suppress(CommandError):
+            if failures < GIT_TRIES and self._api.begin_clone(move.source, self._host.git_user).is_advertisement:
+                self._api.pause(f"git could not read {move.source}", AFTER_ERROR.after_failures(failures))
+                return True
+        return False
+
+    def _visibility(self, move: Move, *, exists: bool, was: str, restricted: bool) -> bool | None:
+        """Returns whether the repository must be public, or ``None`` to leave its visibility as it is."""
+        if move.hosted.may_be_public and not restricted and self._api.allows_anonymous_clone(move.source):
+            parent = move.wiki_of
+            is_hidden = parent and parent.report and visibility_of(self._url, parent.name) != "public"
+            return None if is_hidden or (exists and self._wanted.update) else True
+        if was == "internal" and move.hosted.is_internal and not restricted:
+            return None
+        if was != "private" and not self._wanted.update:
+            raise CommandError(f"the existing repository is {was}, but its source is private; use --update to make it private")
+        return False
+
+    def compare(self, move: Move) -> None:
+        """Compares refs, topics and releases again. The large files were already checked during the import."""
+        assert move.report is not None
+        found = get(self._url, path_of(repository_name(move.name))).require(
+            "the repository cannot be compared with its source", Repository
+        )
+        listing = Remote(move.source, self._wanted.git_settings, quiet=True, retry=partial(self._retry, move)).listing()
+        selected = select(listing, found.get("limits", {}).get("level", LOWEST), skip_invalid=self._wanted.skip_invalid_refs)
+        there, here = {str(recovered_ref(ref)): oid for ref, oid in selected.refs.items()}, refs_of(self._url, move.name)
+        differing = sorted(ref for ref, oid in there.items() if here.get(ref) != oid)
+        only_here, files, missing = sorted(here.keys() - there.keys()), move.report.large_files, move.report.missing_files
+        move.comparison = {
+            "refs": {
+                "source": len(there),
+                "equal": len(there) - len(differing),
+                "differing": differing,
+                "only_here": only_here,
+            },
+            "large_files": {"source": files, "equal": files - len(missing), "missing": missing},
+        }
+        if only_here:
+            move.notes.append(f"the source lacks {_some(only_here)}")
+        if differing and not move.problem:
+            move.fail(f"{_some(differing)} changed during the import; run the command with --update", "differs")
+        if copier := self._copiers.pop(move.name, None):
+            if self._with_settings:
+                move.comparison["topics"] = topics.compare(self._url, self._host, self._api, move)
+            move.comparison |= copier.compare()
+
+
+def _some(refs: list[str]) -> str:
+    return f"{counted(len(refs), 'ref')} ({', '.join(refs[:SHOWN_MAX])}{', …' * (len(refs) > SHOWN_MAX)})"
+
+
+class _Named(Output):
+    """Prefixes each output line with the repository's name. After Ctrl-C, ``progress`` raises an error to stop the import."""
+
+    def __init__(self, output: Output, name: str, stopping: threading.Event) -> None:
+        super().__init__()
+        self._output, self._prefix, self._stopping = output, f"{name}: ", stopping
+
+    def progress(self, line: str) -> None:
+        if self._stopping.is_set():
+            raise KeyboardInterrupt
+        self._output.progress(self._prefix + line.removeprefix(self._prefix))
+
+    def warning(self, line: str) -> None:
+        self._output.warning(self._prefix + line.removeprefix(self._prefix))

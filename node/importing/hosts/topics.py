@@ -1,0 +1,87 @@
+"""Copies a repository's topics. Without ``--prune``, topics are only added. Gitea and GitLab allow more characters and more
+topics than a repository here, so some topics are changed or left out."""
+
+import re
+from typing import Any
+
+from msgspec import Struct
+
+from node.answers.repositories import Repository
+from node.client.records import record
+from node.client.rest import get
+from node.command.output import Output
+from node.command.repo.repositories import path_of, repository_name
+from node.importing.hosts.api import SourceApi
+from node.importing.hosts.listing import GITEA, Host
+from node.importing.hosts.plan import Move
+from node.importing.report import announce_losses
+from node.importing.settings import set_settings
+from node.protocol.features import Feature
+from node.protocol.levels import LOWEST
+
+TOPICS_MAX, LENGTH_MAX = 20, 50
+
+
+class _Topics(Struct):
+    topics: tuple[str, ...] | None = None
+
+
+def copy(url: str, host: Host, api: SourceApi, move: Move, output: Output, *, prune: bool) -> bool:
+    """Returns whether the topics have changed."""
+    there, here = _at_source(host, api, move), _here(url, move)
+    wanted = _storable(there)
+    if changed := [f"{topic} → {_valid(topic)}" for topic in there if _valid(topic) in wanted and _valid(topic) != topic]:
+        move.notes.append(f"changed topics: {', '.join(changed)}")
+    if dropped := [topic for topic in there if _valid(topic) not in wanted]:
+        move.notes.append(f"left out: topics that are invalid here or exceed the limit of {TOPICS_MAX}: {', '.join(dropped)}")
+        move.left_behind["topics"] = len(dropped)
+    if (new := set(wanted) if prune else {*wanted, *here}) == here:
+        return False
+    level = get(url, path_of(repository_name(move.name))).require(move.name, Repository).get("limits", {}).get("level", LOWEST)
+    if refusal := Feature.GITHUB_SETTINGS.refusal("a topic", level):
+        move.fail(refusal)
+    elif len(new) > TOPICS_MAX:
+        move.fail(f"both sides together have more than {TOPICS_MAX} topics; replace them with --update --prune", "differs")
+    else:
+        announce_losses(_deleting(here - new), output)
+        set_settings(url, move.name, {"topics": sorted(new)})
+        return True
+    return False
+
+
+def losses(url: str, host: Host, api: SourceApi, move: Move) -> list[str]:
+    return _deleting(_here(url, move).difference(_storable(_at_source(host, api, move))))
+
+
+def _deleting(topics: set[str]) -> list[str]:
+    return [f"deletes the topic {topic}" for topic in sorted(topics)]
+
+
+def compare(url: str, host: Host, api: SourceApi, move: Move) -> dict[str, Any]:
+    there, here = set(_storable(_at_source(host, api, move))), _here(url, move)
+    if only_here := sorted(here - there):
+        move.notes.append(f"the source lacks the topics {', '.join(only_here)}")
+    if (missing := sorted(there - here)) and not move.problem:
+        move.fail("its topics changed during the import; run the command with --update", "differs")
+    return {"source": len(there), "equal": len(there & here), "differing": missing, "only_here": only_here}
+
+
+def _at_source(host: Host, api: SourceApi, move: Move) -> tuple[str, ...]:
+    if move.hosted.topics is not None or host.product != GITEA:
+        return move.hosted.topics or move.hosted.tag_list or ()
+    # Older versions of Gitea omit the topics from the list.
+    if (found := api.get(f"{host.api_url(move.hosted.path)}/topics")).status not in (200, 404):
+        raise found.refusal()
+    return (found.status == 200 and found.decoded(_Topics, "a list of topics").topics) or ()
+
+
+def _here(url: str, move: Move) -> set[str]:
+    return set(record(url, repository_name(move.name).key, entries=False).get("topics", ()))
+
+
+def _storable(topics: tuple[str, ...]) -> list[str]:
+    return sorted(set(filter(None, map(_valid, topics))))[:TOPICS_MAX]
+
+
+def _valid(topic: str) -> str:
+    return re.sub(r"[^a-z0-9-]+", "-", topic.lower().replace("+", "p").replace("#", "sharp")).lstrip("-")[:LENGTH_MAX]

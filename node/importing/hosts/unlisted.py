@@ -1,0 +1,79 @@
+"""Finds the repositories that were imported from this owner but are no longer listed, and asks the source why.
+
+A renamed or transferred repository redirects to its new name. A deleted one looks like one that the token may no longer see, so
+neither is deleted here. An update makes it private, because its source may have become private.
+"""
+
+from collections.abc import Sequence
+from contextlib import suppress
+from itertools import product
+
+from node.catalog.wiki_edits import WIKI_SUFFIX
+from node.command.repo.repositories import each_listed, repository_name
+from node.importing.hosts.api import SourceApi
+from node.importing.hosts.hosted import HostedRepository
+from node.importing.hosts.listing import GITLAB, Host
+from node.importing.hosts.plan import Move, Naming
+from node.importing.resumption import came_from
+from node.importing.settings import set_settings, visibility_of
+from node.protocol.model.names import BadRepositoryName, RepositoryName
+
+HYPHENS_MAX = 8
+"""Each hyphen in a name may stand for the slash of a GitLab subgroup. Only this many are considered."""
+
+
+def find(url: str, naming: Naming, moves: Sequence[Move]) -> list[Move]:
+    found, known = [], {move.name.lower() for move in moves}
+    excluded = {move.name.lower() + WIKI_SUFFIX for move in moves if move.result == "excluded" or move.code}
+    for name in (each["repo_id"] for each in each_listed(url, owner=naming.owner.lower())):
+        if name.lower() not in known and name.lower() not in excluded:
+            paths = {naming.host.clone_url(path): path for path in _paths(naming.host, name.partition("/")[2])}
+            if source := came_from(url, repository_name(name), paths):
+                found.append(naming.move(HostedRepository(paths[source])))
+    return found
+
+
+def explain(url: str, host: Host, api: SourceApi, move: Move, *, restricts: bool) -> None:
+    """``restricts`` allows making the repository private."""
+    if move.result == "excluded":
+        return
+    path, move.result = move.hosted.path.removesuffix(WIKI_SUFFIX), "unlisted"
+    found, now = api.get_moved(host.api_url(path)), None
+    if found.status in (404, 410):
+        reason = "it was deleted at the source, or the token can no longer see it"
+    elif found.status != 200:
+        move.fail(f"it is no longer listed, and {found.refusal()}; to leave it as it is, add {move.exclusion}")
+        return
+    elif (now := found.decoded(HostedRepository, "a repository")).is_being_deleted:
+        reason = "it is marked for deletion at the source"
+    elif now.path.lower() != path.lower():
+        verb = "renamed" if now.path.lower().startswith(f"{host.owner.lower()}/") else "transferred"
+        reason = f"the source has {verb} {path} to {now.path}"
+    elif path != move.hosted.path:
+        reason = "the wiki was deleted or switched off at the source"
+    else:
+        move.fail(f"it exists at the source, but the list lacks it; run the command again, or add {move.exclusion}", "differs")
+        return
+    move.notes.append(f"{reason}; this copy is no longer updated, and you can delete it: gitquorum repo delete {move.name}")
+    if restricts:
+        _restrict(url, api, move, host.clone_url(now.path + move.hosted.path.removeprefix(path)) if now else None)
+
+
+def restrict_skipped(url: str, api: SourceApi, move: Move) -> None:
+    """Makes an earlier import private if its source is now skipped, and no longer public."""
+    with suppress(BadRepositoryName):
+        if came_from(url, RepositoryName.new(move.name), [move.source]):
+            _restrict(url, api, move, move.source)
+
+
+def _restrict(url: str, api: SourceApi, move: Move, source: str | None) -> None:
+    if visibility_of(url, move.name) != "private" and not (source and api.allows_anonymous_clone(source)):
+        set_settings(url, move.name, {"public": False})
+        move.notes.append(f"it is now private; to keep it visible, change it back and add {move.exclusion}")
+
+
+def _paths(host: Host, name: str) -> list[str]:
+    """Returns the paths at the source that get this name."""
+    first, *parts = name.split("-", HYPHENS_MAX if host.product == GITLAB else 0)
+    joints = product("-/", repeat=len(parts))
+    return [f"{host.owner}/{first}{''.join(map(str.__add__, each, parts))}" for each in joints]

@@ -1,0 +1,95 @@
+"""The result of an import, and the list of omissions printed at the end of an import or a restore."""
+
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+from typing import Any
+
+from node.command.output import Output
+from node.command.previews import announce, show_dry_run
+from node.command.repo.repositories import counted
+from node.importing.pointers import some_of
+from node.protocol.model.names import STANDARD_NAMESPACES
+
+
+@dataclass(frozen=True, slots=True)
+class Report:
+    """The result of an import. Comparisons are based on the cluster's state after the last write."""
+
+    repo_id: str
+    source: str
+    head: str | None
+    created: bool
+    """Whether this run created the repository, or finished an interrupted import."""
+    refs: Mapping[str, str]
+    """The refs selected in the source, keyed by their names in the cluster."""
+    written: int
+    deleted: int
+    differing: list[str]
+    """The source's refs that are missing or have a different value in the cluster."""
+    only_here: list[str]
+    large_files: int
+    """The number of large files referenced in the source's history."""
+    uploaded: int
+    missing_files: list[str]
+    """The SHA-256 and one path of each large file missing from the cluster."""
+    left_out: list[str]
+    warnings: list[str]
+    problem: str
+    """Why the command must fail, or an empty string."""
+
+    def summary(self) -> str:
+        if not self.created:
+            if not (self.written or self.deleted or self.uploaded):
+                return f"{self.repo_id} is {'unchanged' if self.problem else 'up to date'}"
+            uploaded = f", {counted(self.uploaded, 'large file')} uploaded" if self.uploaded else ""
+            return f"updated {self.repo_id}: {counted(self.written, 'ref')} written, {self.deleted:,} deleted{uploaded}"
+        counts, files = self._counts(), self.large_files - len(self.missing_files)
+        told = f"imported {self.repo_id}: {counted(counts['heads'], 'branch', 'branches')}, {counted(counts['tags'], 'tag')}"
+        told += f", {counted(counts['notes'], 'note')}"
+        told += f", {counted(counts['other_refs'], 'other ref')}" if counts["other_refs"] else ""
+        return told + (f", {counted(files, 'large file')}" if files else "")
+
+    def as_json(self) -> dict[str, Any]:
+        return {
+            "repo_id": self.repo_id,
+            "source": self.source,
+            "head": self.head,
+            **self._counts(),
+            "large_files": self.large_files - len(self.missing_files),
+            "left_out": self.left_out,
+            "created": self.created,
+            "written": self.written,
+            "deleted": self.deleted,
+            "uploaded": self.uploaded,
+            "differing": self.differing,
+            "only_here": self.only_here,
+            "missing_files": self.missing_files,
+            "warnings": self.warnings,
+        }
+
+    def _counts(self) -> dict[str, int]:
+        counts = {what.split("/")[1]: sum(ref.startswith(what) for ref in self.refs) for what in STANDARD_NAMESPACES}
+        return counts | {"other_refs": len(self.refs) - sum(counts.values())}
+
+
+def announce_losses(losses: Sequence[str], output: Output) -> None:
+    announce((f"--prune {line}" for line in losses), output)
+
+
+def show_losses(losses: Mapping[str, Sequence[str]], output: Output) -> dict[str, Any]:
+    """Ends a dry run. ``losses`` describes what ``--prune`` would do to each repository."""
+    result = {"losses": dict(sorted(losses.items()))}
+    statement = [f"{name}: --prune {line}" for name in sorted(losses) for line in losses[name]]
+    show_dry_run(result, statement or ["Found nothing that --prune deletes or overwrites."], output)
+    return result
+
+
+def divergence(name: str, refs: list[str]) -> str:
+    return (
+        f"{name} differs from the source in {counted(len(refs), 'ref')}; merge the changes into the source, "
+        f"or overwrite them here with --update --prune:{some_of(refs)}"
+    )
+
+
+def listed(left_out: Sequence[str]) -> list[str]:
+    return ["left out or changed:", *(f"  {line}" for line in left_out)] if left_out else []

@@ -1,0 +1,395 @@
+"""Imports or updates one repository. Several threads may do so at once, for different repositories.
+
+1. Stock git lists the source, with this user's own settings and passwords. ``selection.py`` chooses the refs.
+2. The repository is created, so that a bad name or a missing right is reported before a long download.
+3. Stock git creates or updates a local copy (``workspace.py``). Nothing is written until the whole source has been read.
+4. The large files that the cluster lacks are collected (``large_files.py``) and uploaded, before any ref points to them.
+5. The refs are written (``plan.py``), in pieces if necessary (``pieces.py``). Branches come last.
+6. The refs and large files in the cluster are read again, and compared with the source's.
+
+Unless the import is quick, the repository is marked as incomplete until step 5 ends, so that no client clones it empty.
+A new repository is deleted if the import is refused. After an interruption it keeps what has arrived, and the next run
+continues (``resumption.py``). A repository that existed before the run is never deleted.
+"""
+
+import os
+import shutil
+import threading
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import contextmanager, nullcontext, suppress
+from dataclasses import dataclass
+from pathlib import Path
+
+from node.access.records import ABOUT_MAX, SHORT_ABOUT_MAX
+from node.answers.outcomes import Created, Edited
+from node.answers.repositories import PushLimits, Repository
+from node.client import trust
+from node.client.rest import NodeSilent, authorization, get, request
+from node.client.sending.local import LocalGitFailed, LocalRepository
+from node.client.sending.pieces import Sender, refs_of
+from node.client.writes import settled, show_notes, write
+from node.command.lfs import upload_all
+from node.command.output import CommandError, Exit, Output
+from node.command.repo.repositories import clone_url, counted, format_field, format_in, path_of, repository_name
+from node.common.text.import_source import creation_key
+from node.importing.large_files import absent_from, collect
+from node.importing.lfsconfig import redirects_in, warnings_about
+from node.importing.plan import Plan, plan
+from node.importing.pointers import Pointer, pointers_in, some_of
+from node.importing.report import Report, announce_losses, divergence
+from node.importing.resumption import check_related, check_resumable, check_same_import, is_half
+from node.importing.selection import Selection, select
+from node.importing.settings import set_settings, unarchived
+from node.importing.source import Remote, Settings, branch_in, download, shown
+from node.importing.workspace import Workspace, workspace
+from node.protocol.features import Feature
+from node.protocol.levels import LOWEST
+from node.protocol.model.names import CONFLICTS_PREFIX, TEMPORARY_PREFIXES
+from node.protocol.model.object_format import ObjectFormat
+from node.protocol.model.outpost_refs import RECOVERED_PREFIX, recovered_ref
+
+QUICK_S, QUICK_BYTES = 5.0, 16 * 1024**2
+"""An import uses one push and no marker ref if it has no large files and its download stays within this time and size."""
+UNKNOWN_TIPS_MAX = 200
+"""At most this many refs are fetched from the cluster into the local copy. Their history then need not be sent again."""
+
+
+@dataclass(frozen=True, slots=True)
+class Job:
+    source: str
+    name: str
+    update: bool = False
+    prune: bool = False
+    skip_invalid_refs: bool = False
+    missing_files: bool = False
+    head: str | None = None
+    """The default branch, as a full ref name. Defaults to the source's default branch."""
+    about: str | None = None
+    """``about``, ``public`` and ``archived`` are applied at the end of the import. ``None`` leaves a setting unchanged."""
+    public: bool | None = None
+    archived: bool | None = None
+    allow_unrelated: bool = False
+    """Whether to write to an existing repository even if it does not seem to come from this source."""
+    git_settings: Settings = ()
+    """Settings for git and git-lfs when they read the source."""
+    quiet: bool = False
+    retry: Callable[[int], bool] = lambda failures: False
+    """See ``Remote`` for ``quiet`` and ``retry``."""
+    client_url: str = ""
+    """The cluster's URL in advice, if clients use another one than this command."""
+
+
+class _FilesMissing(CommandError):
+    """The source did not send some large files. A rerun has to download only the missing files."""
+
+
+class _Silent(Output):
+    """Discards output, so that a background thread does not garble git's progress line."""
+
+    def progress(self, line: str) -> None:
+        pass
+
+    def warning(self, line: str) -> None:
+        pass
+
+
+def import_repository(url: str, job: Job, output: Output) -> Report:
+    """Raises ``CommandError`` and ``NodeSilent``. Diverged refs raise no error; they are reported in ``Report.problem``."""
+    with _prepared(url, job, output) as prepared:
+        return prepared.run()
+
+
+def pruned_refs(url: str, job: Job, output: Output) -> list[str]:
+    """Describes the refs that ``--prune`` would delete or overwrite. Only the local copy of the source changes."""
+    with _prepared(url, job, output) as prepared:
+        return prepared.preview()
+
+
+@contextmanager
+def _prepared(url: str, job: Job, output: Output) -> Iterator["_Import"]:
+    location = os.path.abspath(job.source) if os.path.exists(job.source) else job.source
+    with workspace(shown(location), repository_name(job.name).key, lasting=job.update) as folder:
+        yield _Import(url, job, Remote(location, job.git_settings, job.quiet, job.retry), folder, output)
+
+
+class _Import:
+    def __init__(self, url: str, job: Job, source: Remote, folder: Workspace, output: Output) -> None:
+        self._url, self._job, self._source, self._folder, self._output = url, job, source, folder, output
+        self._name, self._repository = job.name, repository_name(job.name)
+        self._path, self._check_with = path_of(self._repository), f"gitquorum repo show {job.name}"
+        self._local = LocalRepository(folder.copy)
+        self._created_version: int | None = None
+        """The version at which this run created the repository."""
+        self._changes = 0
+        """The number of changes that this run has committed to mark the repository as incomplete or to upload files."""
+        self._limits = PushLimits()
+        self._format = ObjectFormat.SHA1
+        self._sender: Sender | None = None
+
+    def run(self) -> Report:
+        was_kept, self._folder.keep = self._folder.keep, True  # if the source is unreachable, keep what was downloaded before
+        listing = self._source.listing()
+        # Validate the source's refs before creating the repository.
+        selected = select(listing, LOWEST, skip_invalid=self._job.skip_invalid_refs)
+        head = next((ref for ref in (self._job.head, branch_in(listing)) if ref in selected.refs), None)
+        if not (self._job.update and get(self._url, self._path).ok):
+            self._create(head, selected.object_format)
+        found = get(self._url, self._path).require(self._name, Repository)
+        if (present := found.get("repo_id", self._name)).lower() != self._repository.key:
+            raise CommandError(f"{self._name} was renamed to {present}; use that name", Exit.NOT_FOUND)
+        self._limits = found.get("limits", {})
+        selection = select(listing, self._limits.get("level", LOWEST), skip_invalid=self._job.skip_invalid_refs)
+        self._format = selection.object_format or format_in(found)
+        if self._format is not format_in(found) and found.get("object_format_fixed", True):
+            formats = f"{self._name} has the object format {format_in(found).value}, and the source has {self._format.value}"
+            raise CommandError(f"{formats}; import into a new name")
+        here = {} if self._created_version is not None else self._existing_refs(selection, head)
+        self._folder.keep = was_kept
+        with self._cleaning_up(was_empty=not here):
+            return self._transfer(selection, head, here)
+
+    def preview(self) -> list[str]:
+        self._folder.keep = True
+        listing = self._source.listing()
+        answer = get(self._url, self._path)
+        if answer.status in (404, 410):
+            return []
+        level = answer.require(self._name, Repository).get("limits", {}).get("level", LOWEST)
+        selection = select(listing, level, skip_invalid=self._job.skip_invalid_refs)
+        here = self._existing_refs(selection, None)
+        there = self._download_checked(selection, here)
+        steps = plan(there, here, prune=True, is_imported=selection.accepts, is_ancestor=self._is_ancestor)
+        return steps.losses(here, self._is_ancestor)
+
+    def _create(self, head: str | None, object_format: ObjectFormat | None) -> None:
+        body = {"repo_id": str(self._repository), **({"head": head} if head else {})}
+        body |= format_field(None if object_format is ObjectFormat.SHA1 else object_format)
+        answer = write(self._url, "POST", "/repos", body, check_with=self._check_with, key=creation_key(self._source.url))
+        if answer.status != 409:
+            created = settled(answer, f"{self._name} was not created", Created)
+            self._created_version = created["version"]
+            show_notes(created, self._output)
+
+    def _existing_refs(self, selection: Selection, head: str | None) -> dict[str, str]:
+        """Returns the refs of a pre-existing repository. Raises ``CommandError`` if the import must not modify it."""
+        here = refs_of(self._url, self._name)
+        if is_half("restore", here):
+            raise CommandError(f"{self._name} is half restored; run gitquorum restore again, or import into a new name")
+        if not self._job.update:
+            there = {str(recovered_ref(ref)): oid for ref, oid in selection.refs.items()}
+            check_resumable(self._url, self._repository, head, there, here)
+            self._output.progress(f"{self._name} exists: continuing an earlier import")
+        return here
+
+    def _transfer(self, selection: Selection, head: str | None, here: Mapping[str, str]) -> Report:
+        job, left_out = self._job, selection.left_out
+        live = _is_live(here)
+        with nullcontext() if live else self._marked_if_slow():
+            there = self._download_checked(selection, here)
+            if job.public is False and self._created_version is None:
+                set_settings(
+                    self._url, self._name, {"public": False}
+                )  # make the repository private before pushing private commits to it
+            if head is not None and head in there:
+                self._local.run("symbolic-ref", "HEAD", head)  # git-lfs reads .lfsconfig from HEAD
+            elif there:
+                head = None
+                left_out.append("HEAD: it names no imported branch, so the node chooses the default branch")
+            pointers, redirects = pointers_in(self._local, there.values()), redirects_in(self._local, there, head)
+            absent = absent_from(self._url, self._name, pointers)
+            files, reason = self._collect(absent, [each.url for each in redirects])
+        if not live and (files or self._local.packed_bytes() > QUICK_BYTES):
+            self._mark_incomplete()
+        self._sender = sender = Sender(self._url, self._name, self._folder.copy, self._output, purpose="import", live=live)
+        steps = plan(there, sender.refs, prune=job.prune, is_imported=selection.accepts, is_ancestor=self._is_ancestor)
+        if job.prune:
+            announce_losses(steps.losses(sender.refs, self._is_ancestor), self._output)
+        sender.missing_files = len(files) < len(absent)
+        moves_head = head is not None and get(self._url, self._path).body_as(Repository).get("head", head) != head
+        may_be_archived = job.archived is not None and self._created_version is None
+        with unarchived(self._url, self._name) if may_be_archived and (steps or files or moves_head) else nullcontext():
+            upload_all(self._url, self._name, files, self._output, self._count_upload)
+            problem = self._write(sender, steps, head, moves_head=moves_head)
+        shutil.rmtree(self._folder.large_files, ignore_errors=True)
+
+        here = {ref: oid for ref, oid in refs_of(self._url, self._name).items() if not ref.startswith(TEMPORARY_PREFIXES)}
+        differing = sorted(ref for ref, oid in there.items() if here.get(ref) != oid)
+        missing = [str(each) for each in absent_from(self._url, self._name, pointers)]
+        left_out += (f"large file {line}: {reason}" for line in missing)
+        if missing and not job.missing_files:
+            problem = f"{self._name} lacks {counted(len(missing), 'large file')}; run the command again"
+        about, warnings = job.about, warnings_about(redirects, clone_url(job.client_url or self._url, self._name))
+        most = ABOUT_MAX if Feature.LONG_DESCRIPTIONS.allowed_at(self._limits.get("level", LOWEST)) else SHORT_ABOUT_MAX
+        if about and len(about) > most:
+            about = f"{about[: most - 1]}…"
+            warnings.append(f"the description is cut to {most} characters")
+        set_settings(self._url, self._name, {"about": about, "public": job.public, "archived": job.archived})
+        return Report(
+            repo_id=str(self._repository),
+            source=shown(job.source),
+            head=head,
+            created=not (live and job.update),
+            refs=there,
+            written=len(steps.writes),
+            deleted=len(steps.in_the_way) + len(steps.deletions),
+            differing=differing,
+            only_here=sorted(here.keys() - there.keys()),
+            large_files=len(pointers),
+            uploaded=len(files),
+            missing_files=missing,
+            left_out=left_out,
+            warnings=warnings,
+            problem=divergence(self._name, differing) if differing else problem,
+        )
+
+    @contextmanager
+    def _marked_if_slow(self) -> Iterator[None]:
+        (timer := threading.Timer(QUICK_S, self._mark_incomplete)).start()
+        try:
+            yield
+        finally:
+            timer.cancel()
+            timer.join()
+
+    def _mark_incomplete(self) -> None:
+        """Marks the repository as incomplete. If the marker is refused, the repository stays empty until refs arrive."""
+        empty = LocalRepository(self._folder.path / "mark.git")
+        with suppress(CommandError, NodeSilent):
+            empty.create(self._format)
+            sender = Sender(self._url, self._name, empty.path, _Silent(), purpose="import")
+            sender.mark_incomplete()
+            self._changes += sender.changes
+        shutil.rmtree(empty.path, ignore_errors=True)
+
+    def _download_checked(self, selection: Selection, here: Mapping[str, str]) -> dict[str, str]:
+        """Like ``_download``, but raises ``CommandError`` if the source seems to be the wrong one."""
+        job = self._job
+        live = _is_live(here)
+        there = self._download(selection, here if live else {})
+        if job.prune and live and not there:
+            raise CommandError("the source has no refs, so --prune would delete everything; check the source")
+        if live and job.update and not job.allow_unrelated:
+            check_related(self._url, self._repository, self._source.url, self._local, there, here)
+        if here and not live and not job.allow_unrelated:
+            check_same_import(self._url, self._repository, self._source.url, self._local, here)
+        return there
+
+    def _download(self, selection: Selection, here: Mapping[str, str]) -> dict[str, str]:
+        """Downloads the source, and returns its refs under the names that the cluster will use. If the cluster already has some
+        history, that part is fetched from the cluster, which is usually closer. A failure there only causes more traffic."""
+        headers = [(f"http.{self._url}.extraHeader", f"{name}: {value}") for name, value in authorization(self._url).items()]
+        cluster = Remote(clone_url(self._url, self._name), [*headers, *trust.git_settings(self._url)], quiet=True)
+        if here and not self._folder.copy.exists():
+            self._output.progress(f"reading {self._name}, to find out what is new")
+            with suppress(CommandError):
+                cluster.clone(self._folder.copy)
+        self._output.progress(f"reading {shown(self._job.source)}")
+        refs = download(self._source, self._folder.copy, selection)
+        if any(ref.startswith(CONFLICTS_PREFIX) for ref in refs):
+            self._output.progress(f"the refs below {CONFLICTS_PREFIX} are stored below {RECOVERED_PREFIX}")
+        known = self._local.present(here.values())
+        if unknown := [ref for ref, oid in here.items() if oid not in known and ref in refs]:
+            with suppress(CommandError):
+                cluster.fetch(self._folder.copy, unknown[:UNKNOWN_TIPS_MAX])
+        return {recovered_ref(ref): oid for ref, oid in refs.items()}
+
+    def _is_ancestor(self, old: str, new: str) -> bool:
+        return self._local.succeeds("merge-base", "--is-ancestor", old, new)
+
+    def _collect(self, wanted: Sequence[Pointer], servers: list[str]) -> tuple[dict[str, Path], str]:
+        """Returns the large files that can be uploaded, and the reason why the remaining files are unavailable."""
+        if wanted:
+            self._output.progress(f"reading {counted(len(wanted), 'large file')}")
+        files, reason = collect(self._source, self._folder, wanted, servers)
+        for sha256, path in files.items():
+            if (size := path.stat().st_size) > (limit := self._limits.get("lfs_file_bytes_max", size)):
+                raise CommandError(
+                    f"large file {sha256} has {size:,} bytes, and the limit is {limit:,}; raise lfs_file_bytes_max on the nodes"
+                )
+        if lacking := [str(each) for each in wanted if each.sha256 not in files]:
+            try:
+                self._source.listing()
+            except CommandError as error:
+                raise _FilesMissing(f"the source stopped answering before it had sent all large files: {error}") from error
+            if not self._job.missing_files:
+                what = f"{counted(len(lacking), 'large file')} cannot be read: {reason}"
+                raise _FilesMissing(f"{what}; to continue without those files, add --missing-files:{some_of(lacking)}")
+        return files, reason
+
+    def _count_upload(self, version: int) -> None:
+        if self._created_version is not None:
+            # If the version rose by more than one, another client has written too.
+            self._changes += version == self._created_version + self._changes + 1
+
+    def _write(self, sender: Sender, steps: Plan, head: str | None, *, moves_head: bool) -> str:
+        """Writes the refs. Returns an error message if the default branch could not be changed, or else an empty string."""
+        problem = ""
+        sender.delete(steps.in_the_way)
+        sender.write(steps.writes, head)
+        if moves_head and head in sender.refs:
+            answer = write(self._url, "PATCH", self._path, {"head": head}, check_with=self._check_with)
+            try:
+                settled(answer, f"the default branch of {self._name} was not changed to {head}", Edited)
+                self._output.progress(f"the default branch of {self._name} is now {head}, as in the source")
+            except CommandError as error:
+                problem = str(error)
+        sender.delete(steps.deletions)
+        sender.finish()
+        return problem
+
+    @contextmanager
+    def _cleaning_up(self, *, was_empty: bool) -> Iterator[None]:
+        """After a failure, keeps any data that is useful for a rerun, and tells the user what remains."""
+        try:
+            yield
+        except (CommandError, NodeSilent, OSError) as error:
+            code = error.code if isinstance(error, CommandError) else Exit.FAILED
+            code = Exit.UNAVAILABLE if isinstance(error, NodeSilent) else code
+            if code is Exit.UNKNOWN:
+                self._folder.keep = True
+                raise
+            if isinstance(error, LocalGitFailed):
+                self._folder.keep = False  # discard the local copy, which may be damaged
+            elif code is Exit.UNAVAILABLE or isinstance(error, _FilesMissing):
+                self._folder.keep = True
+            removed = self._remove(interrupted=code is Exit.UNAVAILABLE)
+            if was_empty and not removed and code is not Exit.UNAVAILABLE:
+                self._unmark()
+            left = f"{self._name} was left as it is, see: {self._check_with}"
+            left = "run the command again to continue" if code is Exit.UNAVAILABLE else left
+            what = "updated" if self._job.update and self._created_version is None else "imported"
+            message = str(error) if removed else ("\n" if "\n" in str(error) else "; ").join((str(error), left))
+            raise CommandError(f"{self._name} was not {what}: {message}", code) from error
+        except KeyboardInterrupt:
+            self._folder.keep = True
+            self._remove(interrupted=True)
+            raise
+        finally:
+            if self._folder.keep and not self._job.update and self._folder.copy.exists():
+                self._output.warning(f"the download stays in {self._folder.path} for the next run")
+
+    def _unmark(self) -> None:
+        """Clears the incomplete marker after a refused import. It stays if any of the source's refs have been written."""
+        with suppress(CommandError, NodeSilent):
+            sender = Sender(self._url, self._name, self._folder.copy, _Silent(), purpose="import")
+            if self._sender is None or all(ref.startswith(TEMPORARY_PREFIXES) for ref in sender.refs):
+                sender.finish()
+
+    def _remove(self, *, interrupted: bool) -> bool:
+        """Deletes a repository that this run created. Keeps it if another client has written to it, or a rerun can resume."""
+        written = self._changes + (self._sender.changes if self._sender else 0)
+        if self._created_version is None or (interrupted and written):
+            return False
+        try:
+            found = get(self._url, self._path)
+            untouched = found.ok and found.body_as(Repository).get("version") == self._created_version + written
+            has_trash = untouched and Feature.REPOSITORY_LIST.allowed_at(
+                found.body_as(Repository).get("limits", {}).get("level", LOWEST)
+            )
+            return untouched and request(self._url, "DELETE", self._path + "?permanent=true" * has_trash).ok
+        except (NodeSilent, CommandError):
+            return False
+
+
+def _is_live(refs: Mapping[str, str]) -> bool:
+    return bool(refs) and not is_half("import", refs)

@@ -1,0 +1,103 @@
+"""Recognizes the repository of an interrupted import, so that rerunning the same command can finish the import.
+
+An import that needs several pushes marks the repository as incomplete (``pieces.py``). Without that marker, an import can
+resume in two cases. In the first, the repository has exactly the source's refs, so nothing is overwritten. In the second, it
+was created with the source's default branch (``repo create`` sets none), refs were only added, and each ref matches the source.
+
+An update or a resumed import must not mix two projects. So the repository must either record this source as its origin
+(``import_source.py``), or share history with the source.
+"""
+
+from collections.abc import Iterable, Mapping
+
+from node.answers.history import Entry, HistoryAnswer, Submission
+from node.client.rest import get_even_if_incomplete
+from node.client.sending.local import LocalRepository
+from node.client.sending.pieces import all_pages
+from node.command.output import CommandError
+from node.command.repo.repositories import path_of
+from node.common.text.import_source import source_digest
+from node.protocol.model.names import INCOMPLETE_PREFIXES, TEMPORARY_PREFIXES, RepositoryName
+from node.protocol.model.object_format import ObjectFormat
+
+HISTORY_PAGE = 256
+
+
+def is_half(purpose: str, refs: Iterable[str]) -> bool:
+    """Whether the refs mark an unfinished operation. ``purpose`` is ``import`` or ``restore``."""
+    prefixes = tuple(f"{prefix}{purpose}/" for prefix in INCOMPLETE_PREFIXES)
+    return any(ref.startswith(prefixes) for ref in refs)
+
+
+def check_resumable(
+    url: str, repository: RepositoryName, head: str | None, there: Mapping[str, str], here: Mapping[str, str]
+) -> None:
+    """Raises ``CommandError`` unless the repository is recognized as an import of this source."""
+    if is_half("import", here) or here == there:
+        return
+    if head is not None and here.items() <= there.items():
+        created, later = _changes(url, repository)
+        updates = sum(request["update_count"] for change in later for request in change["requests"])
+        if created and created["head"] == head and updates == len(here):
+            return
+    raise CommandError(f"{repository} exists already; import into a new name, or add --update to bring it up to date")
+
+
+def check_related(
+    url: str, repository: RepositoryName, source: str, local: LocalRepository, there: Mapping[str, str], here: Mapping[str, str]
+) -> None:
+    """Raises ``CommandError`` unless the repository shares a commit with the source, or was imported from the source."""
+
+    def roots(refs: Mapping[str, str]) -> set[str]:
+        return set(local.lines("rev-list", "--max-parents=0", "--stdin", given=local.present(refs.values())))
+
+    if not set(there.values()).isdisjoint(here.values()) or not roots(there).isdisjoint(roots(here)):
+        return
+    if _source_of(url, repository) != source_digest(source):
+        raise CommandError(
+            "the repository has no commit in common with the source, and was not imported from it; check the name, "
+            "or update this one repository with --allow-unrelated-histories"
+        )
+
+
+def check_same_import(
+    url: str, repository: RepositoryName, source: str, local: LocalRepository, here: Mapping[str, str]
+) -> None:
+    """Raises ``CommandError`` if the unfinished import used another source, unless this source has every imported ref."""
+    if (earlier := _source_of(url, repository)) == source_digest(source):
+        return
+    arrived = {oid for oid in here.values() if oid != ObjectFormat.of(oid).empty_tree}
+    present = local.present(arrived)
+    if present and all(oid in present for ref, oid in here.items() if not ref.startswith(TEMPORARY_PREFIXES)):
+        return
+    if earlier or arrived:
+        raise CommandError(
+            "the repository holds an unfinished import of another source; finish that import, choose another name, "
+            "add --allow-unrelated-histories if only the source's address has changed, "
+            f"or discard the unfinished import with: gitquorum repo delete {repository}"
+        )
+
+
+def came_from(url: str, repository: RepositoryName, sources: Iterable[str]) -> str | None:
+    """Returns the one of ``sources`` that the repository was imported from. Most others cost only one request."""
+    by_digest = {source_digest(source): source for source in sources}
+    first = get_even_if_incomplete(url, f"{path_of(repository)}/history?limit={HISTORY_PAGE}")
+    creations = (change for change in first.body_as(HistoryAnswer).get("changes", ()) if change["kind"] == "create")
+    if not any(change["requests"][0].get("import_source") in by_digest for change in creations):
+        return None
+    return by_digest.get(_source_of(url, repository) or "")
+
+
+def _source_of(url: str, repository: RepositoryName) -> str | None:
+    """Returns the digest of the repository's import source, if one is recorded in its history."""
+    created, _ = _changes(url, repository)
+    return created.get("import_source") if created else None
+
+
+def _changes(url: str, repository: RepositoryName) -> tuple[Submission | None, list[Entry]]:
+    """Returns the latest creation and all later changes. Earlier changes are handovers, or belong to an erased repository."""
+    path = f"{path_of(repository)}/history?limit={HISTORY_PAGE}"
+    pages = all_pages(url, path, "since", "the repository exists already, and cannot be read", HistoryAnswer)
+    changes = [change for page in pages for change in page["changes"]]
+    start = max((at for at, change in enumerate(changes) if change["kind"] == "create"), default=None)
+    return (None, []) if start is None else (changes[start]["requests"][0], changes[start + 1 :])

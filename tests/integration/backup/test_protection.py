@@ -1,0 +1,118 @@
+"""A restored repository keeps its protection rules, and the restore lists everything that it omits."""
+
+import pytest
+
+from node.backup import rebuild
+from node.backup.backup import backup
+from node.backup.restore import restore
+from tests.support.fakes.command_cluster import Recorder
+from tests.support.in_process.operated import operated
+from tests.support.values.ssh import public_line
+
+WEB = "acme/web"
+KEPT = {"about": "The shop", "protect": {"refs/heads/release/*": {"push": ["ada"]}}}
+GIVEN = {"public": True, "grants": {"ada": "write"}}
+
+
+@pytest.fixture(scope="module")
+def node(tmp_path_factory):
+    with operated(tmp_path_factory.mktemp("node")) as node:
+        users = {name: {"kind": "user"} for name in ("ada", "bob")}
+        node.do("PATCH", "/access", {**users, "acme": {"kind": "group", "members": {"bob": "write"}}})
+        node.bob = node.do("POST", "/tokens", {"for": "bob", "name": "t", "may": "write"})["token"]
+        node.work, node.backup = node.server.work(), node.server.folder / "backup"
+        for name in (WEB, "acme/old", "gitquorum/notes"):
+            node.do("POST", "/repos", {"repo_id": name})
+            node.git("push", node.remote(name), "main", "main:release/1", cwd=node.work)
+        keys = {"keys": {"deploy": {"key": public_line()}}}
+        node.do("PATCH", "/access", {WEB: KEPT | GIVEN | keys, "acme/old": {"archived": True}})
+        backup(node.url, node.backup, None, Recorder())
+        node.server.commit(node.work, "later")
+        yield node
+
+
+def push_as_bob(node):
+    return node.git("push", node.remote(WEB, node.bob), "main:refs/heads/release/1", cwd=node.work, ok=False).err
+
+
+def records(node):
+    return node.do("GET", "/access")["records"]
+
+
+def test_a_partial_restore_keeps_protection_rules_but_omits_grants(node):
+    node.do("DELETE", f"/repos/{WEB}")
+    result = restore(node.url, node.backup, Recorder(), only=[WEB])
+    assert records(node)[WEB] == KEPT
+    assert "protected: push needs ada" in push_as_bob(node)
+    assert result["left_out"][:-1] == [f"{WEB}: {what}" for what in ("public access", "grant to ada (write)", "SSH key deploy")]
+    node.do("PATCH", "/access", {WEB: None})
+    restore(node.url, node.backup, Recorder(), only=[WEB])
+    assert WEB not in records(node), "an admin removed it after the restore"
+
+
+@pytest.mark.parametrize("step", ["Sender", "upload_all"])
+def test_an_interrupted_restore_keeps_the_protection_rules_and_can_be_resumed(node, monkeypatch, step):
+    def interrupt(*_, **__):
+        raise KeyboardInterrupt
+
+    node.do("DELETE", f"/repos/{WEB}")
+    with monkeypatch.context() as patch:
+        patch.setattr(rebuild, step, interrupt)
+        with pytest.raises(KeyboardInterrupt):
+            restore(node.url, node.backup, Recorder(), only=[WEB])
+    assert "protected: push needs admin" in push_as_bob(node)
+    restore(node.url, node.backup, Recorder())
+    assert records(node)[WEB] == KEPT
+
+
+def test_a_restored_rule_grants_nothing_to_a_different_user_with_the_same_name(node, tmp_path):
+    with operated(tmp_path) as other:
+        other.do("PATCH", "/access", {"ada": {"kind": "user"}, "eve": {"kind": "user"}})
+        left_out = "\n".join(restore(other.url, node.backup, Recorder())["left_out"])
+        assert records(other)[WEB]["protect"] == {"refs/heads/release/*": {"push": []}}
+        assert records(other)["acme/old"] == {"archived": True}
+        for words in ("was (push: ada), is now (push: nobody)", "user bob", "group acme", "ssh.key", "--only gitquorum/notes"):
+            assert words in left_out
+        assert restore(other.url, node.backup, Recorder(), only=["gitquorum/notes"])["restored"] == ["gitquorum/notes"]
+
+
+def test_a_full_restore_adds_the_rights_that_a_partial_restore_omitted(node, tmp_path):
+    with operated(tmp_path) as new:
+        restore(new.url, node.backup, Recorder(), only=[WEB])
+        restore(new.url, node.backup, Recorder())
+        assert records(new)[WEB].items() >= (KEPT | GIVEN).items()
+
+
+def test_a_restore_brings_back_refs_that_are_older_than_the_rules_of_their_owner(tmp_path):
+    checks = {"statuses": ["ci"], "strict": True, "bypass": ["ada"]}
+    rules = {"acme": {"protect": {"refs/heads/*": {"push": ["ada"], **checks}}}, WEB: {"protect": {"HEAD": checks}}}
+    with operated(tmp_path / "old") as node:
+        node.do("PATCH", "/access", {"ada": {"kind": "user"}, "acme": {"kind": "group"}})
+        node.do("POST", "/repos", {"repo_id": WEB})
+        node.git("push", node.remote(WEB), "main", "main:release/1", cwd=(work := node.server.work()))
+        node.do("PATCH", "/access", rules)
+        backup(node.url, tmp_path / "backup", None, Recorder())
+        saved = records(node), node.do("GET", f"/repos/{WEB}/refs")["refs"]
+        node.do("DELETE", f"/repos/{WEB}")
+        restore(node.url, tmp_path / "backup", Recorder())
+        assert (records(node), node.do("GET", f"/repos/{WEB}/refs")["refs"]) == saved
+        assert "rules of acme" in node.git("push", node.remote(WEB), "main:new", cwd=work, ok=False).err
+    with operated(tmp_path / "new") as node:
+        left_out = restore(node.url, tmp_path / "backup", Recorder(), only=[WEB])["left_out"]
+        assert "acme: the rules for all of its repositories" in left_out
+        restore(node.url, tmp_path / "backup", Recorder())
+        assert {name: records(node)[name]["protect"] for name in rules} == {name: rules[name]["protect"] for name in rules}
+
+
+def test_a_restore_knows_the_rules_of_an_owner_that_was_renamed_after_the_backup(tmp_path):
+    with operated(tmp_path / "node") as node:
+        node.do("PATCH", "/access", {"acme": {"kind": "group"}})
+        node.do("POST", "/repos", {"repo_id": WEB})
+        node.git("push", node.remote(WEB), "main", cwd=node.server.work())
+        node.do("PATCH", "/access", {"acme": {"protect": {"HEAD": {"statuses": ["ci"]}}}})
+        backup(node.url, tmp_path / "backup", None, Recorder())
+        saved = node.do("GET", f"/repos/{WEB}/refs")["refs"]
+        node.do("DELETE", f"/repos/{WEB}?permanent=true")
+        node.do("POST", "/-/owners/acme/rename", {"to": "corp"})
+        assert not restore(node.url, tmp_path / "backup", Recorder())["failed"]
+        assert node.do("GET", f"/repos/{WEB}/refs")["refs"] == saved

@@ -1,0 +1,133 @@
+"""Tests ``backup prune`` on folders that no cluster has written."""
+
+import errno
+import os
+import shutil
+from dataclasses import replace
+
+import msgspec
+import pytest
+
+from node.backup.folder import Backup, Folder, OnlyCopy, Saved, backup_file, file_of, reading, writing
+from node.backup.prune import prune
+from node.backup.verify import verify
+from node.command.output import CommandError, Exit
+from tests.support.fakes.command_cluster import Recorder
+from tests.support.interruptions import killed_at_each_step
+from tests.unit.backup.test_folder import NAME, SIGNERS, snapshot
+
+
+@pytest.fixture(autouse=True)
+def without_syncs(monkeypatch):
+    monkeypatch.setattr(os, "fsync", lambda _: None)
+
+
+def fill(path, *changes, level=3):
+    """Adds a backup for each mapping of fields. Their times run backwards, as after a wrong clock."""
+    with writing(path) as folder:
+        for number, fields in enumerate(changes, len(folder.numbers())):
+            made = snapshot(at_ms=number)
+            saved = Saved(made.register.position, folder.put([msgspec.json.encode(made.page(0))], "snapshot"))
+            folder.add(replace(Backup(f"{2099 - number}-01-01T00:00:00Z", SIGNERS, {NAME: saved}, {}, ()), **fields), level)
+
+
+def only_copy(number):
+    return {"only_copies": (OnlyCopy(number, NAME, NAME, snapshot().register.position, "behind"),)}
+
+
+def sizes(path):
+    return {file: file.stat().st_size for file in path.rglob("*") if file.is_file()}
+
+
+def test_a_dry_run_changes_nothing_and_predicts_what_is_freed(tmp_path):
+    fill(tmp_path, {}, {}, {"repositories": {}})
+    with writing(tmp_path) as folder:
+        folder.put([b"left by a backup that ran out of space"], "pack")
+    before = sizes(tmp_path)
+    planned = prune(tmp_path, 1, Recorder(), dry_run=True)
+    assert sizes(tmp_path) == before
+    assert prune(tmp_path, 1, Recorder()) == planned | {"dry_run": False}
+    assert (planned["removed"], planned["kept"], planned["files_removed"], planned["last_copies"]) == ([1, 2], [3], 4, [NAME])
+    assert planned["bytes_freed"] == sum(before.values()) - sum(sizes(tmp_path).values())
+
+
+def test_a_full_disk_names_the_command_that_makes_room_without_writing(tmp_path, monkeypatch):
+    def full(*_, **__):
+        raise OSError(errno.ENOSPC, "No space left on device")
+
+    fill(tmp_path, {}, {}, only_copy(1), only_copy(1))
+    monkeypatch.setattr(Folder, "_write", full)
+    with pytest.raises(CommandError, match=f"gitquorum backup prune {tmp_path} --keep 2$"):
+        fill(tmp_path, {})
+    before = sizes(tmp_path)
+    assert prune(tmp_path, 2, Recorder())["removed"] == [2]
+    assert sizes(tmp_path).items() < before.items()
+
+
+def test_pruning_can_be_killed_at_any_step(tmp_path):
+    fill(first := tmp_path / "first", {}, {}, {}, only_copy(1), only_copy(1))
+
+    def run(step):
+        return prune(tmp_path / str(step), 1, Recorder(), give_up=[1])
+
+    for step in killed_at_each_step(run, prepare=lambda step: shutil.copytree(first, tmp_path / str(step)), steps_min=8):
+        verify(tmp_path / str(step), Recorder())
+        assert run(step)["kept"] == [5]
+        assert len(list(Folder(tmp_path / str(step)).files())) == 1
+
+
+@pytest.mark.parametrize("fields", [{"unsure": (NAME,)}, {"missed": {NAME: "unreadable"}, "repositories": {}}])
+def test_the_last_complete_copy_is_protected_until_it_is_given_up(tmp_path, fields):
+    fill(tmp_path, {}, {}, fields, fields)
+    result = prune(tmp_path, 1, Recorder())
+    assert (result["removed"], result["protected"]) == ([1, 3], [{"number": 2, "repository": NAME, "reason": "incomplete"}])
+    assert prune(tmp_path, 1, Recorder(), give_up=[2])["kept"] == [4]
+
+
+def test_a_damaged_last_backup_must_be_given_up_first(tmp_path):
+    fill(tmp_path, {}, {}, {})
+    (tmp_path / file_of(Folder(tmp_path).backup(3).repositories[NAME].snapshot, "snapshot")).unlink()
+    with pytest.raises(CommandError, match=r"--keep 1 --give-up 3$"):
+        prune(tmp_path, 1, Recorder())
+    assert prune(tmp_path, 1, Recorder(), give_up=[3])["kept"] == [2]
+
+
+def test_a_backup_in_a_newer_format_is_not_removed_as_if_it_were_damaged(tmp_path, monkeypatch):
+    with monkeypatch.context() as newer:
+        newer.setattr("node.backup.folder.FORMAT_MAX", 99)
+        fill(tmp_path, {}, level=99)
+    fill(tmp_path, {}, {})
+    with pytest.raises(CommandError, match="needs a newer version"):
+        prune(tmp_path, 1, Recorder())
+    assert (tmp_path / backup_file(1)).exists()
+
+
+def test_a_list_of_only_copies_outlasts_backups_by_an_older_program(tmp_path):
+    fill(tmp_path, {}, only_copy(1), {}, {})
+    for _ in range(2):
+        assert 1 in prune(tmp_path, 1, Recorder())["kept"]
+
+
+def test_pruning_refuses_a_busy_folder_and_wrong_arguments(tmp_path):
+    def code(path=tmp_path, **options):
+        with pytest.raises(CommandError) as refusal:
+            prune(path, 1, Recorder(), **options)
+        return refusal.value.code
+
+    fill(tmp_path, {}, {})
+    for other in (reading, writing):
+        with other(tmp_path):
+            assert code() is Exit.UNAVAILABLE
+    assert (code(give_up=[3]), code(give_up=[1, 2]), code(tmp_path / "typo")) == (Exit.NOT_FOUND, Exit.USAGE, Exit.NOT_FOUND)
+    assert (Folder(tmp_path).numbers(), (tmp_path / "typo").exists()) == ([1, 2], False)
+
+
+def test_the_advice_leads_past_several_damaged_backups(tmp_path):
+    fill(tmp_path, {}, {}, {}, {})
+    for number in (2, 3):
+        (tmp_path / backup_file(number)).write_bytes(b"damaged")
+    with pytest.raises(CommandError, match=r"--keep 3 --give-up 2$"):
+        prune(tmp_path, 3, Recorder())
+    with pytest.raises(CommandError, match=r"--keep 3 --give-up 2 --give-up 3$"):
+        prune(tmp_path, 3, Recorder(), give_up=[2])
+    assert prune(tmp_path, 3, Recorder(), give_up=[2, 3])["kept"] == [1, 4]
