@@ -12,10 +12,10 @@ from typing import Annotated
 import typer
 
 from node import __version__
+from node.client.errors import CommandError, Exit
 from node.command.commands import RootGroup
 from node.command.lazy import resume_collection
 from node.command.local.home import FOLDER, Home
-from node.command.output import CommandError, Exit
 from node.common.text.printable import printable_lines
 
 app = typer.Typer(

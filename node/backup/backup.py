@@ -1,4 +1,4 @@
-"""``gitquorum backup``: saves a snapshot of each repository, along with the packs and large files that the folder lacks.
+"""Saves a snapshot of each repository, along with the packs and large files that the folder lacks.
 
 Each repository is captured at its own point in time. The access records are read before and after the repositories. If a
 record changed in between, its repository is read again. Thus refs are never saved with another repository's access rights.
@@ -16,32 +16,30 @@ file was never uploaded, because the backup is then as complete as the cluster.
 """
 
 import shutil
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Iterator, Mapping
 from contextlib import closing, suppress
 from dataclasses import replace
 from datetime import UTC, datetime
 from itertools import chain, filterfalse
 from pathlib import Path
-from typing import Annotated, Any
-
-import typer
 
 from node.access.records import ACCESS_REPOSITORY, tag_of
 from node.backup.folder import Backup, Creation, Damaged, Folder, Saved, writing
 from node.backup.identity import is_from
-from node.backup.keys import as_backup_owner, keys_at, record_good_backup, save_keys
-from node.backup.losses import LOST, Losses
+from node.backup.keys import save_keys
+from node.backup.losses import Losses
 from node.backup.objects import lists_in, reached_files, unlisted_pointers
+from node.backup.outcome import BackupOutcome, LackingFile, WhyLacking
 from node.backup.proof import saved_value
-from node.backup.prune import Pruned, notices, remove_old
+from node.backup.prune import Pruned, remove_old
 from node.backup.retention import Protected
 from node.backup.source import Source
 from node.catalog.references import reference_in
 from node.catalog.repositories import Lists, key_of
 from node.client.disk_map import DiskMap, TemporaryFileFailed, disk_set
-from node.command.local.home import Home
-from node.command.options import BackupFolder, NodeUrl
-from node.command.output import CommandError, Exit, Output, Progress, megabytes
+from node.client.errors import CommandError, Exit
+from node.client.progress import Progress, Reporter
+from node.client.wording import megabytes
 from node.crypto.invitations import Welcome
 from node.protocol.model.ids import Digest, RepoId
 from node.protocol.model.register import Register
@@ -56,29 +54,12 @@ MISSED_IN_A_ROW_MAX = 10
 """This many failures in a row indicate a problem with the node or the cluster rather than with the repositories."""
 
 
-def make(
-    url: NodeUrl,
-    path: BackupFolder,
-    keep: Annotated[int | None, typer.Option(min=1, metavar="N", help="Then remove old backups, as backup prune does.")],
-    output: Output,
-    home: Home,
-    *,
-    with_keys: Annotated[
-        bool,
-        typer.Option("--with-keys", help="On a node's machine: also save the shared keys and settings, for setup --restore."),
-    ] = False,
-) -> None:
-    """Back up a running cluster. Copies only data that is not yet in the folder. The word "make" is optional."""
-    keys = keys_at(home, url) if with_keys else None
-    with as_backup_owner(home, path):
-        backup(url, path, keep, output, keys)
-    record_good_backup(home, path)
-
-
-def backup(url: str, path: Path, keep: int | None, output: Output, keys: Welcome | None = None) -> dict[str, Any]:
-    """Makes a backup, and returns its summary. Raises ``CommandError`` if it lacks anything."""
+def make_backup(
+    url: str, path: Path, reporter: Reporter, *, keep: int | None = None, keys: Welcome | None = None
+) -> BackupOutcome:
+    """Adds a backup to the folder. It is complete only if the outcome's ``check`` passes."""
     with closing(Source(url)) as source, writing(path) as folder:
-        run = Run(source, folder, _latest(source, folder, output), output)
+        run = Run(source, folder, _latest(source, folder, reporter), reporter)
         if keys:
             save_keys(path, keys)
         made = run.everything()
@@ -88,62 +69,38 @@ def backup(url: str, path: Path, keep: int | None, output: Output, keys: Welcome
             pruned = remove_old(folder, keep) if keep and not made.missed else Pruned()
         except (CommandError, TemporaryFileFailed) as error:
             raise CommandError(f"backup {number} is complete, but no old backup was removed: {error}") from error
-    result = {
-        "folder": str(path),
-        "number": number,
-        "at": made.at,
-        "repositories": len(made.repositories),
-        "packs_copied": run.packs,
-        "large_files_copied": run.files,
-        "bytes_copied": run.size_bytes,
-        "missed": made.missed,
-        "removed": pruned.removed,
-        "protected": [each.as_json() for each in pruned.protected],
-        "last_copies": pruned.last_copies,
-        "only_copies": [{"number": each.number, "repository": each.name, "reason": each.reason} for each in only_copies],
-        "unfinished": sorted(map(made.key_of, run.unfinished)),
-        "large_files_lacking": [
-            {"repository": made.key_of(name), "sha256": sha256, "path": at, "reason": reason}
-            for reason, lacking in (("unavailable", run.incomplete), ("never uploaded", run.never_uploaded))
-            for name, files in sorted(lacking.items())
-            for sha256, at in sorted(files.items())
+    return BackupOutcome(
+        path=path,
+        number=number,
+        backup=made,
+        packs_copied=run.packs,
+        large_files_copied=run.files,
+        bytes_copied=run.size_bytes,
+        pruned=pruned,
+        only_copies=[Protected.of(each) for each in only_copies],
+        unfinished=sorted(map(made.key_of, run.unfinished)),
+        lacking_files=[
+            *_lacking(made, run.incomplete, "unavailable"),
+            *_lacking(made, run.never_uploaded, "never uploaded"),
         ],
-    }
-    told = f"backup {number} in {path}: {made.contents}; {run.packs} new packs"
-    if run.files:
-        told += f", {run.files} new large files"
-    told += f", {megabytes(run.size_bytes)}"
-    if pruned.removed:
-        told += f"; {len(pruned.removed)} old backups removed"
-    if lacking := sum(map(len, (*run.incomplete.values(), *run.never_uploaded.values()))):
-        told += f"; large files that it lacks: {lacking}"
-    protected = dict.fromkeys((*map(Protected.of, only_copies), *pruned.protected))
-    lines = [told, *notices(folder, protected, pruned.last_copies)]
-    output.result(result, "\n".join(lines))
-    if lost := [each for each in only_copies if each.reason in LOST]:
-        raise CommandError(
-            f"saved backup {number}, but this cluster has lost changes to {lost[0].name} that are in backup {lost[0].number}; "
-            f"run: gitquorum restore {folder.quoted}",
-            Exit.USAGE,
-        )
-    if made.missed:
-        raise CommandError(f"backup {number} missed {len(made.missed)} repositories: run the backup again with another --node")
-    if run.incomplete:
-        incomplete = ", ".join(map(run.reference, sorted(run.incomplete)))
-        raise CommandError(f"backup {number} lacks large files of {incomplete}: see 'Lost files' in docs/use/large-files.md")
-    if run.unsearched:
-        unsearched = ", ".join(map(run.reference, sorted(run.unsearched)))
-        raise CommandError(f"git cannot read {unsearched} in backup {number}; run: gitquorum backup verify {folder.quoted}")
-    return result
+        incomplete=[run.reference(each) for each in sorted(run.incomplete)],
+        unsearched=[run.reference(each) for each in sorted(run.unsearched)],
+    )
 
 
-def _latest(source: Source, folder: Folder, output: Output) -> Mapping[RepoId, Saved]:
+def _lacking(made: Backup, files: Mapping[RepoId, Mapping[Digest, str | None]], reason: WhyLacking) -> Iterator[LackingFile]:
+    for repository, paths in sorted(files.items()):
+        for sha256, path in sorted(paths.items()):
+            yield LackingFile(made.key_of(repository), sha256, path, reason)
+
+
+def _latest(source: Source, folder: Folder, reporter: Reporter) -> Mapping[RepoId, Saved]:
     """Returns the repositories of the newest readable backup. Raises ``CommandError`` if it is from another cluster."""
     for number in reversed(folder.numbers()):
         try:
             latest = folder.backup(number)
         except Damaged as error:
-            output.warning(f"{error}; check the folder with: gitquorum backup verify {folder.quoted}")
+            reporter.warning(f"{error}; check the folder with: gitquorum backup verify {folder.quoted}")
             continue
         if latest.repositories and not is_from(folder, latest, source):
             raise CommandError(
@@ -158,7 +115,7 @@ def _latest(source: Source, folder: Folder, output: Output) -> Mapping[RepoId, S
 class Run:
     """One backup in progress. Only one snapshot is in memory at a time. The per-repository entries are stored on disk."""
 
-    def __init__(self, source: Source, folder: Folder, before: Mapping[RepoId, Saved], output: Output) -> None:
+    def __init__(self, source: Source, folder: Folder, before: Mapping[RepoId, Saved], reporter: Reporter) -> None:
         self.packs = self.files = self.size_bytes = 0
         self.unfinished: set[RepoId] = set()
         """The repositories that were saved while they were half restored or half imported."""
@@ -170,8 +127,8 @@ class Run:
         """Repositories whose saved packs could not be searched for pointers."""
         self._source = source
         self._folder = folder
-        self._output = output
-        self._progress = Progress(output)
+        self._reporter = reporter
+        self._progress = Progress(reporter)
         self._saved = DiskMap(Saved, before.items())
         self._missed: dict[RepoId, str] = {}
         self._lists, self._lists_version = Lists(), 0
@@ -198,7 +155,7 @@ class Run:
                 break
             due.update({home: True for home in map(self._lists.home_id, due) if home in names})
         for name in due:
-            self._output.warning(
+            self._reporter.warning(
                 f"the rights of {self._lists.name_of(name)} keep changing: a restore of this backup leaves them out"
             )
         unsure = tuple(sorted({*due, *self._missed}))
@@ -236,7 +193,7 @@ class Run:
                 in_a_row += not self._lists.outpost(name)  # do not count outposts, as their region may be cut off
                 if in_a_row == MISSED_IN_A_ROW_MAX or error.code is Exit.USAGE:
                     raise
-                self._output.warning(f"missed {error}")
+                self._reporter.warning(f"missed {error}")
                 self._missed[name] = str(error)
             else:
                 in_a_row = 0
@@ -268,7 +225,9 @@ class Run:
                 self.unfinished.discard(name)
                 if command := unfinished_command(register):
                     self.unfinished.add(name)
-                    self._output.warning(f"{self.reference(name)} is saved incomplete: '{command}' has not finished writing it")
+                    self._reporter.warning(
+                        f"{self.reference(name)} is saved incomplete: '{command}' has not finished writing it"
+                    )
                 if content:
                     self._saved[name] = Saved(register.position, self._folder.put(content, "snapshot"))
                 listed = self._search_pointers(register, had if before and before.pointers_listed else None)
@@ -299,7 +258,7 @@ class Run:
             pointers = unlisted_pointers(self._folder, register, packs)
             files = reached_files(self._folder, register, pointers)
         except CommandError as error:
-            self._output.warning(f"{name} is saved, but may lack large files: {error}")
+            self._reporter.warning(f"{name} is saved, but may lack large files: {error}")
             if shutil.which("git"):  # git is optional for backups, so a missing git is not a failure
                 self.unsearched.add(name)
             return False
@@ -311,9 +270,9 @@ class Run:
 
     def _warn(self, lines: list[str]) -> None:
         for line in lines[:FILES_SHOWN]:
-            self._output.warning(line)
+            self._reporter.warning(line)
         if len(lines) > FILES_SHOWN:
-            self._output.warning(f"and {len(lines) - FILES_SHOWN:,} more; --json lists them all")
+            self._reporter.warning(f"and {len(lines) - FILES_SHOWN:,} more; --json lists them all")
 
     def _copy_packs(self, register: Register) -> str:
         """Copies the missing packs. Returns the name of the first unavailable pack, or an empty string."""

@@ -35,7 +35,7 @@ import msgspec
 from node.access.records import ACCESS_REPOSITORY, SYSTEM
 from node.catalog.repositories import is_long_list
 from node.client.disk_map import DiskMap
-from node.command.output import CommandError, Exit
+from node.client.errors import CommandError, Exit
 from node.protocol.levels import LOWEST
 from node.protocol.model.change import PackRef
 from node.protocol.model.ids import Position, RepoId

@@ -24,7 +24,7 @@ from node.backup.source import Source
 from node.catalog.recovery_edits import may_succeed, successor_prefix
 from node.client.copies import all_copies
 from node.client.disk_map import DiskMap
-from node.command.output import CommandError
+from node.client.errors import CommandError
 from node.protocol.model.ids import RepoId
 from node.protocol.model.metadata_refs import is_metadata
 from node.protocol.model.names import HIDDEN_PREFIX, TEMPORARY_PREFIXES

@@ -22,7 +22,7 @@ from node.backup.remainder import remainder, wanted_of
 from node.backup.rights import Rights, saved_records
 from node.backup.source import Source
 from node.client.disk_map import DiskMap, disk_set
-from node.command.output import CommandError
+from node.client.errors import CommandError
 from node.protocol.model.ids import Digest, RepoId
 
 LOST = ("behind", "diverged", "missing")

@@ -11,8 +11,8 @@ from node.backup.proof import pages_in
 from node.catalog.repositories import ENABLED_TAG, LIST_PREFIXES, Lists
 from node.client.disk_lists import lists_of
 from node.client.disk_map import temporary_writes
+from node.client.errors import CommandError
 from node.client.sending.local import LocalRepository
-from node.command.output import CommandError
 from node.protocol.model.change import PackRef
 from node.protocol.model.ids import Digest
 from node.protocol.model.lfs import SIZES, file_named_by

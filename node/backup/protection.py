@@ -9,8 +9,8 @@ from collections.abc import Collection, Mapping
 
 from node.access.records import ROLES
 from node.answers.records import ShownRecord, ShownRule
+from node.client.patches import as_stored, difference, rules_naming
 from node.client.records import change
-from node.command.access.transfer import as_stored, difference, rules_naming
 
 IN_PROGRESS = "Restore in progress"
 

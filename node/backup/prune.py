@@ -1,4 +1,4 @@
-"""``gitquorum backup prune`` and ``backup --keep``: remove old backups, and then the files that no remaining backup refers to.
+"""Removes old backups, and then the files that no remaining backup refers to.
 
 Pruning writes no data, so it works on a full disk. It may be killed at any point: a backup leaves the list durably before any
 of its files is removed, and the next run removes the files that are left.
@@ -7,18 +7,14 @@ of its files is removed, and the next run removes the files that are left.
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Annotated, Any
-
-import typer
 
 from node.backup.folder import Damaged, Folder, backup_file, file_of, needed_by, reading
 from node.backup.notes import Notes
 from node.backup.proof import value_of
 from node.backup.retention import Protected, protected
 from node.client.disk_map import DiskMap, disk_set
-from node.command.options import BackupFolder
-from node.command.output import SHOWN_MAX, CommandError, Exit, Output, megabytes, some
-from node.command.repo.repositories import counted
+from node.client.errors import CommandError, Exit
+from node.client.wording import SHOWN_MAX, some
 from node.storage.files import fsync
 
 
@@ -35,40 +31,13 @@ class Pruned:
     size_bytes: int = 0
 
 
-def prune(
-    path: BackupFolder,
-    keep: Annotated[int, typer.Option(min=1, metavar="N", help="Keep the last N backups.")],
-    output: Output,
-    *,
-    dry_run: Annotated[bool, typer.Option("--dry-run", help="Only show what would be removed.")] = False,
-    give_up: Annotated[
-        list[int] | None,
-        typer.Option(
-            min=1, metavar="NUMBER", help="Remove this backup, even if it has the only copy of something. Repeatable."
-        ),
-    ] = None,
-) -> dict[str, Any]:
-    """Remove old backups, except those with the only copy of something. Needs no cluster and no free space."""
+def prune_backups(path: Path, keep: int, give_up: Collection[int] = (), *, dry_run: bool = False) -> Pruned:
+    """Keeps the last ``keep`` backups, and the protected ones that are not given up."""
     try:
         with reading(path, alone=not dry_run) as folder:
-            pruned = remove_old(folder, keep, give_up or (), dry_run=dry_run)
+            return remove_old(folder, keep, give_up, dry_run=dry_run)
     except OSError as error:
         raise CommandError(f"{path} cannot be pruned: {error.strerror}; check the folder, and run it again") from error
-    result = {
-        "folder": str(path),
-        "dry_run": dry_run,
-        "removed": pruned.removed,
-        "kept": pruned.kept,
-        "protected": [each.as_json() for each in pruned.protected],
-        "last_copies": pruned.last_copies,
-        "files_removed": pruned.files,
-        "bytes_freed": pruned.size_bytes,
-    }
-    backups = f"backup{'s' * (len(pruned.removed) > 1)} {some(pruned.removed)}" if pruned.removed else "no backup"
-    told = f"{'would remove' if dry_run else 'removed'} {backups} and {counted(pruned.files, 'file')}"
-    told += f", {megabytes(pruned.size_bytes)}; {counted(len(pruned.kept), 'backup')} kept"
-    output.result(result, "\n".join([told, *notices(folder, pruned.protected, pruned.last_copies)]))
-    return result
 
 
 def remove_old(folder: Folder, keep: int, give_up: Collection[int] = (), *, dry_run: bool = False) -> Pruned:
@@ -98,8 +67,9 @@ def remove_old(folder: Folder, keep: int, give_up: Collection[int] = (), *, dry_
     return pruned
 
 
-def notices(folder: Folder, reasons: Collection[Protected], last_copies: Sequence[str]) -> Iterator[str]:
+def notices(path: Path, reasons: Collection[Protected], last_copies: Sequence[str]) -> Iterator[str]:
     """Yields the lines that say which backups are protected and how to end that, and which repositories no backup has now."""
+    folder = Folder(path)
     if last_copies:
         yield f"only the removed backups had: {some(last_copies)}"
     yield from map(str, list(reasons)[:SHOWN_MAX])

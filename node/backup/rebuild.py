@@ -4,7 +4,7 @@ files. Branch protection is restored after each repository.
 Each repository starts a new history. It is created with an ``Idempotency-Key`` that names the snapshot, so a retry recognizes
 it. A retry adds only refs that have not been modified in the meantime. It never moves a ref or recreates a deleted ref.
 
-A repository that needs several requests has temporary refs until the last one (``repo/importing/pieces.py``). While they exist,
+A repository that needs several requests has temporary refs until the last one (``client/sending/pieces.py``). While they exist,
 the nodes refuse to let clients fetch it.
 
 An existing repository is compared with the saved one (``identity.py``). If it lacks saved changes, or is another repository, it
@@ -32,12 +32,14 @@ from node.backup.source import Source
 from node.catalog.repositories import Lists
 from node.catalog.repository_edits import SEGMENT_MAX
 from node.client.disk_map import DiskMap
+from node.client.errors import CommandError, Exit
+from node.client.progress import Progress, Reporter
+from node.client.repositories import format_field
 from node.client.rest import NodeAnswer
 from node.client.sending.pieces import Sender
+from node.client.uploads import upload_all
+from node.client.wording import counted, megabytes
 from node.client.writes import settled, write
-from node.command.lfs import upload_all
-from node.command.output import CommandError, Exit, Output, Progress, megabytes
-from node.command.repo.repositories import counted, format_field
 from node.protocol.model.ids import RepoId
 from node.protocol.model.lfs import LargeFile
 from node.protocol.model.metadata_refs import feature_of, is_metadata
@@ -73,7 +75,7 @@ class Rebuild:
         identity: Identity,
         rights: Rights,
         report: Report,
-        output: Output,
+        reporter: Reporter,
         finish: Callable[[Order], object] | None,
     ) -> None:
         named = ((rights.name_of(each), each) for each in backup.repositories if each not in backup.outposts)
@@ -85,12 +87,12 @@ class Rebuild:
         """Repositories that were created by this restore or by an earlier attempt, or that it has finished from elsewhere."""
         self._source, self._folder, self._backup, self._order = source, folder, backup, order
         self._identity, self._rights = identity, rights
-        self._report, self._output = report, output
+        self._report, self._reporter = report, reporter
         self._finish = finish
 
     def all(self, names: Sequence[RepoId]) -> None:
         """Restores the repositories with these saved names. Raises ``CommandError`` if the cluster is unavailable."""
-        progress = Progress(self._output)
+        progress = Progress(self._reporter)
         for done, saved_name in enumerate(names):
             progress.report(f"{done} of {len(names)} repositories")
             name = RepoId(self._order.new_name.lower() or saved_name)
@@ -100,7 +102,7 @@ class Rebuild:
                 if isinstance(error, CommandError) and error.code is Exit.UNAVAILABLE:
                     raise CommandError(f"stopped at {name}: {error}; run the command again to continue", error.code) from error
                 self._report.failed[name] = str(error)
-                self._output.warning(f"{name} is not restored: {error}")
+                self._reporter.warning(f"{name} is not restored: {error}")
 
     def find_own(self) -> None:
         """Adds the repositories that an earlier attempt has created to ``own``, without writing anything."""
@@ -261,10 +263,10 @@ class Rebuild:
         """Says why a repository returns under another name than the saved one, or than its last one."""
         owners, saved = self._rights.owners, self._backup.key_of(key)
         if name != saved:
-            self._output.warning(f"{saved} is restored as {name}, because its owner was renamed")
+            self._reporter.warning(f"{saved} is restored as {name}, because its owner was renamed")
         last = self._identity.last_name(key) if self._rights.same_cluster else ""
         if last and owners.moved(last) != name:
-            self._output.warning(f"{name} is restored under that name, although it was renamed to {last} after the backup")
+            self._reporter.warning(f"{name} is restored under that name, although it was renamed to {last} after the backup")
 
     def _not_copied(self, key: RepoId, name: RepoId, wanted: Register) -> Iterator[str]:
         yield from (f"{name}: its outpost in {region}" for home, region in self._backup.outposts.values() if home == key)
@@ -283,13 +285,13 @@ class Rebuild:
 
     def _send(self, key: RepoId, name: RepoId, wanted: Register, rest: Remainder, *, created: bool) -> None:
         if (size := wanted.pack_bytes) >= LARGE_BYTES:
-            self._output.progress(f"{name}: checking and sending {megabytes(size)}")
+            self._reporter.progress(f"{name}: checking and sending {megabytes(size)}")
         metadata = {ref: oid for ref, oid in rest.refs.items() if is_metadata(ref)}
         with objects_of(self._folder, wanted) as objects:
             if created:
                 self._create(key, wanted)
             self._rights.protections.begin(name, created=created)
-            sender = Sender(self._source.url, wanted.name, objects.path, self._output, purpose="restore")
+            sender = Sender(self._source.url, wanted.name, objects.path, self._reporter, purpose="restore")
             sender.missing_files = True  # the large files are uploaded after the refs
             if rest.refs and (size >= LARGE_BYTES or self._rights.protections.inherits(name)):
                 sender.mark_incomplete()
@@ -304,13 +306,13 @@ class Rebuild:
     def _upload(self, name: RepoId, files: Sequence[LargeFile]) -> None:
         paths = {str(each.sha256): file_of(each.sha256, "lfs") for each in files}
         whole = {sha256: self._folder.path / file for sha256, file in paths.items() if self._is_intact(name, sha256, file)}
-        upload_all(self._source.url, name, whole, self._output)
+        upload_all(self._source.url, name, whole, self._reporter)
 
     def _is_intact(self, name: RepoId, sha256: str, file: str) -> bool:
         try:
             self._folder.check(file)
         except Damaged as error:
-            self._output.warning(f"{name} is restored without a large file: {error}")
+            self._reporter.warning(f"{name} is restored without a large file: {error}")
             self._report.left_out.append(f"{name}: large file {sha256}")
             self._report.lacking += 1
             return False

@@ -7,9 +7,8 @@ from typing import Any
 from node.backup.folder import Folder
 from node.backup.identity import Relation
 from node.backup.owners import Owners
-from node.command.output import CommandError
-from node.command.repo.repositories import counted
-from node.importing.report import listed
+from node.client.errors import CommandError
+from node.client.wording import counted, listed
 
 
 @dataclass(frozen=True, slots=True)
@@ -41,6 +40,8 @@ class Order:
 class Report:
     """Repositories are listed under their names in lower case. The dictionaries without values are ordered sets."""
 
+    number: int
+    """The backup that was asked for."""
     restored: dict[str, None] = field(default_factory=dict)
     existing: dict[str, None] = field(default_factory=dict)
     failed: dict[str, str] = field(default_factory=dict)
@@ -56,9 +57,9 @@ class Report:
     incomplete: list[str] = field(default_factory=list)
     """The restored repositories that were incomplete at the backup."""
 
-    def as_json(self, number: int) -> dict[str, Any]:
+    def as_json(self) -> dict[str, Any]:
         return {
-            "number": number,
+            "number": self.number,
             "restored": sorted(self.restored),
             "existing": self._existing,
             "failed": self.failed,

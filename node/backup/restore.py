@@ -1,4 +1,4 @@
-"""``gitquorum restore``: creates the repositories that a cluster lacks (``rebuild.py``), and then restores the accounts. The
+"""Creates the repositories that a cluster lacks (``rebuild.py``), and then restores the accounts. The
 result lists everything that was left out, and the command fails if the backup has changes that the cluster still lacks.
 
 Without ``--number``, the last backup is not the only one that counts. A nightly backup may have run since a loss, or since an
@@ -6,12 +6,10 @@ interrupted restore, so the command also finishes such a restore, and restores t
 """
 
 from collections.abc import Collection, Iterable, Iterator, Sequence
-from contextlib import ExitStack, closing
+from contextlib import ExitStack, closing, contextmanager
 from dataclasses import replace
 from itertools import islice
-from typing import Annotated, Any
-
-import typer
+from pathlib import Path
 
 from node.access.records import ACCESS_REPOSITORY, RecordRefused
 from node.backup.folder import Backup, Damaged, Folder, OnlyCopy, reading
@@ -23,72 +21,61 @@ from node.backup.report import Order, Report
 from node.backup.rights import Rights
 from node.backup.source import Source
 from node.client import copies as listing
+from node.client.errors import CommandError, Exit
+from node.client.progress import Reporter
 from node.client.records import repository_key
+from node.client.repositories import SELFCHECK_REPOSITORY, repository_name
 from node.client.rest import linearizable_reads
-from node.command.cluster import selfcheck
-from node.command.options import BackupFolder, NodeUrl
-from node.command.output import CommandError, Exit, Output
-from node.command.repo.repositories import repository_name
 from node.protocol.model.ids import RepoId
 
 
-@linearizable_reads()
-def restore(
-    url: NodeUrl,
-    path: BackupFolder,
-    output: Output,
+@contextmanager
+def restoring(
+    url: str,
+    path: Path,
+    reporter: Reporter,
     *,
-    number: Annotated[int | None, typer.Option(min=1, metavar="N", help="Which backup. Default: the last.")] = None,
-    only: Annotated[
-        list[str] | None, typer.Option(metavar="OWNER/REPO", help="Only this repository, and no accounts. Repeatable.")
-    ] = None,
-    as_: Annotated[
-        str | None, typer.Option("--as", metavar="OWNER/NEW", help="With one --only: restore it under this name.")
-    ] = None,
-    trust_names: Annotated[
-        bool,
-        typer.Option(
-            "--trust-names", help="On another cluster: let its accounts and groups own the repositories under their names."
-        ),
-    ] = False,
-    accounts: Annotated[
-        bool,
-        typer.Option("--accounts", help="After a rollback: overwrite accounts and rights with the saved ones, and do no more."),
-    ] = False,
-) -> dict[str, Any]:
-    """Restore missing repositories from a backup, and on a new cluster the accounts. Never overwrites a repository."""
-    if as_ is not None and len(only or ()) != 1:
+    number: int | None = None,
+    only: Sequence[str] = (),
+    new_name: str | None = None,
+    trust_names: bool = False,
+    accounts: bool = False,
+) -> Iterator[Report]:
+    """Restores a backup, and yields the report. Everything is restored only if its ``check`` passes.
+
+    The restore counts as interrupted until the block ends normally. Deliver the report there, so
+    that a rerun repeats it if it was lost.
+    """
+    if new_name is not None and len(only) != 1:
         raise CommandError("--as needs exactly one repository: add --only OWNER/REPO", Exit.USAGE)
-    if as_ is not None and repository_name(as_).key == ACCESS_REPOSITORY.key:
+    if new_name is not None and repository_name(new_name).key == ACCESS_REPOSITORY.key:
         raise CommandError(f"{ACCESS_REPOSITORY} is reserved: choose another name for --as", Exit.USAGE)
     if accounts and only:
         raise CommandError("--accounts restores no repository: omit --only", Exit.USAGE)
-    names = tuple(sorted(set(map(repository_key, only or ()))))
-    with reading(path) as folder, closing(Source(url)) as source:
-        order = Order(number or folder.numbers()[-1], names, as_ or "", trust_names, accounts)
+    names = tuple(sorted(set(map(repository_key, only))))
+    with linearizable_reads(), reading(path) as folder, closing(Source(url)) as source:
+        order = Order(number or folder.numbers()[-1], names, new_name or "", trust_names, accounts)
         if order.number not in folder.numbers():
             raise CommandError(f"{path} has no backup {number}; see: gitquorum backup verify {folder.quoted}", Exit.NOT_FOUND)
-        run = Run(source, folder, output, any_backup=number is None)
+        run = Run(source, folder, Report(order.number), reporter, any_backup=number is None)
         with run.unreported:
             if accounts:
                 run.write_back(order)
             else:
                 run.everything(order)
-            output.result(result := run.report.as_json(order.number), run.report.text())
-    run.report.check()
-    return result
+            yield run.report
 
 
 class Run:
     """One restore in progress. With ``any_backup``, it may also restore from earlier backups than the ordered one."""
 
-    def __init__(self, source: Source, folder: Folder, output: Output, *, any_backup: bool) -> None:
-        self.report = Report()
+    def __init__(self, source: Source, folder: Folder, report: Report, reporter: Reporter, *, any_backup: bool) -> None:
+        self.report = report
         self.unreported = ExitStack()
-        """Holds the notes that mark this restore as interrupted. It counts as such until it has printed what it left out."""
+        """Holds the notes that mark this restore as interrupted. It counts as such until it has reported what it left out."""
         self._source = source
         self._folder = folder
-        self._output = output
+        self._reporter = reporter
         self._any_backup = any_backup
         self._identity = Identity(source, folder)
         self._notes = Notes(folder)
@@ -122,7 +109,7 @@ class Run:
         that was backed up, the repositories of the last backup are left to that one, because it is newer."""
         numbers = sorted((self._notes.interrupted(request).keys() & self._folder.numbers()) - {order.number})
         for number in numbers:
-            self._output.progress(f"finishing the interrupted restore of backup {number}")
+            self._reporter.progress(f"finishing the interrupted restore of backup {number}")
             (last, rights), earlier = self._open(order), replace(order, number=number)
             newer = last.repositories if rights.same_cluster and not order.new_name else ()
             self._note(earlier, request)
@@ -137,7 +124,7 @@ class Run:
         """Lists what an interrupted restore has left out of the repositories that it had already restored."""
         backup, rights = self._open(order)
         order = order.translated(rights.owners)
-        rebuild = Rebuild(self._source, self._folder, backup, order, self._identity, rights, self.report, self._output, None)
+        rebuild = Rebuild(self._source, self._folder, backup, order, self._identity, rights, self.report, self._reporter, None)
         rebuild.find_own()
         self.report.left_out += rebuild.relations()
         self.report.left_out += rights.left_out(rebuild.own.keys(), accounts=False)
@@ -184,12 +171,12 @@ class Run:
     def _restore(self, order: Order, backup: Backup, rights: Rights, skip: Collection[str]) -> None:
         report, finish = self.report, self._from if self._any_backup else None
         order, skip = order.translated(rights.owners), set(map(rights.owners.repository, skip))
-        rebuild = Rebuild(self._source, self._folder, backup, order, self._identity, rights, report, self._output, finish)
+        rebuild = Rebuild(self._source, self._folder, backup, order, self._identity, rights, report, self._reporter, finish)
         if order.number not in self._announced:
             self._announced.add(order.number)
-            self._output.progress(f"restoring backup {order.number} of {backup.at}")
+            self._reporter.progress(f"restoring backup {order.number} of {backup.at}")
             for name in map(backup.key_of, backup.missed):
-                self._output.warning(f"this backup missed {name}: it holds an older state of that repository, or none")
+                self._reporter.warning(f"this backup missed {name}: it holds an older state of that repository, or none")
         names: Sequence[str] = order.only or [name for name in rebuild.ids if not is_system(name)]
         rebuild.all([RepoId(name) for name in names if name not in skip and name in rebuild.ids])
         if order.only:
@@ -200,7 +187,7 @@ class Run:
         report.left_out += rights.left_out(rebuild.own.keys(), accounts=not order.only)
         if not order.only:
             skipped = [
-                name for name in rebuild.ids if is_system(name) and name not in (ACCESS_REPOSITORY.key, selfcheck.REPOSITORY)
+                name for name in rebuild.ids if is_system(name) and name not in (ACCESS_REPOSITORY.key, SELFCHECK_REPOSITORY)
             ]
             report.left_out += (f"{name}: its owner's name is reserved; restore it with --only {name}" for name in skipped)
             unread = (backup.key_of(key) for key in backup.missed if key not in backup.repositories)
@@ -208,7 +195,9 @@ class Run:
         if report.restored:
             report.left_out.append("the push history and the reflog: a restored repository starts new ones")
         for old, new in rights.follow_renames(rebuild.own):
-            self._output.warning(f"{old} was renamed to {new} during the restore, and the restored repositories have followed")
+            self._reporter.warning(
+                f"{old} was renamed to {new} during the restore, and the restored repositories have followed"
+            )
 
     def _compare_accounts(self, number: int, rights: Rights) -> None:
         """Reports the accounts and rights that this cluster has lost in a rollback."""
@@ -221,7 +210,7 @@ class Run:
             f"{'it is behind' if relation == 'behind' else 'it has diverged from'} backup {number}, so revoked access may work "
             f"again; overwrite the accounts and rights with the saved ones: {command}"
         )
-        self._output.warning(f"{ACCESS_REPOSITORY} is not restored: {self.report.failed[ACCESS_REPOSITORY.key]}")
+        self._reporter.warning(f"{ACCESS_REPOSITORY} is not restored: {self.report.failed[ACCESS_REPOSITORY.key]}")
 
     def _absent(self, order: Order, name: str, owners: Owners) -> CommandError:
         """Suggests the newest backup that has the name, or else the repository that the name leads to."""

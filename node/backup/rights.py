@@ -34,11 +34,12 @@ from node.backup.proof import value_of
 from node.backup.protection import Protections
 from node.backup.source import Source
 from node.catalog.repositories import is_right
+from node.client import renames
+from node.client.errors import CommandError, Exit
+from node.client.patches import as_migrated, as_stored, difference, possible_of, steps_of
 from node.client.records import Patch, change, is_begun, records, renames_in
 from node.client.rest import get
-from node.command.access import renames
-from node.command.access.transfer import as_migrated, as_stored, difference, possible_of, steps_of
-from node.command.output import CommandError, Exit, some
+from node.client.wording import some
 from node.protocol.model.ids import RepoId
 
 

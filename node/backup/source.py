@@ -14,9 +14,9 @@ from node.backup.folder import Creation, Folder
 from node.backup.proof import value_in
 from node.client.copies import all_copies, copies
 from node.client.disk_map import DiskMap, temporary_writes
+from node.client.errors import CommandError, Exit
 from node.client.repeats import Repeats
 from node.client.rest import BLOCK_BYTES, LOCAL, Connection, NodeSilent, Response, authorization, get, refuse
-from node.command.output import CommandError, Exit
 from node.protocol.levels import LOWEST
 from node.protocol.messages import SUMMARY_PAGE, SummaryPage
 from node.protocol.model.change import Change, ChangeKind, PackRef

@@ -1,18 +1,19 @@
-"""``gitquorum backup verify``: reads every byte of the folder, and verifies every snapshot. It needs no cluster.
+"""Reads every byte of the folder, and verifies every snapshot. It needs no cluster.
 
 The public keys also come from the folder, so this detects only accidental damage. To detect forgery, compare ``keys`` with the
 cluster's keys.
 """
 
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import Any
+from pathlib import Path
 
 from node.backup.folder import Backup, Damaged, Folder, needed_by, reading
 from node.backup.proof import saved_value
 from node.client.disk_map import DiskMap, disk_set
-from node.command.options import BackupFolder
-from node.command.output import CommandError, Output, Progress, megabytes
-from node.protocol.model.ids import RepoId
+from node.client.progress import Progress, Reporter
+from node.client.wording import megabytes
+from node.protocol.model.ids import NodeId, RepoId
 
 
 @dataclass(slots=True)
@@ -24,23 +25,33 @@ class Damage:
     repositories: set[str] = field(default_factory=set)
 
 
-def verify(path: BackupFolder, output: Output) -> None:
-    """List the backups, and check every byte and signature. Needs no cluster. Exit code 1 if anything is damaged."""
+@dataclass(frozen=True, slots=True)
+class ListedBackup:
+    number: int
+    at: str
+    repositories: int
+    contents: str
+    missed: Mapping[RepoId, str]
+    keys: Mapping[NodeId, Sequence[str]]
+
+
+@dataclass(frozen=True, slots=True)
+class Verified:
+    """The readable backups of a folder, the number and size of its sound files, and the others."""
+
+    backups: list[ListedBackup]
+    files: int
+    size_bytes: int
+    damages: Mapping[str, Damage]
+
+
+def verify_backups(path: Path, reporter: Reporter) -> Verified:
+    """Damage raises no error. It is listed in the result."""
     with reading(path) as folder:
-        check = _Verification(folder, Progress(output))
+        check = _Verification(folder, Progress(reporter))
         check.all_files()
         backups = [shown for number in folder.numbers() if (shown := check.one_backup(number))]
-    damaged = [
-        {"file": file, "flaw": damage.flaw, "backups": sorted(damage.backups), "repositories": sorted(damage.repositories)}
-        for file, damage in sorted(check.damages.items())
-    ]
-    result = {"folder": str(path), "backups": backups, "files": len(check.good), "bytes": check.size_bytes, "damaged": damaged}
-    lines = [*map(_backup_line, backups), *(_damage_line(file, damage) for file, damage in sorted(check.damages.items()))]
-    whole = f"no damage found: {len(check.good)} files, {megabytes(check.size_bytes)}"
-    output.result(result, "\n".join(lines if damaged else [*lines, whole]))
-    if damaged:
-        advice = "remove them; the next backup then copies them again if the cluster still has them"
-        raise CommandError(f"{len(damaged)} files in {path} are damaged: {advice}")
+    return Verified(backups, len(check.good), check.size_bytes, check.damages)
 
 
 class _Verification:
@@ -66,7 +77,7 @@ class _Verification:
             else:
                 self.good[file] = True
 
-    def one_backup(self, number: int) -> dict[str, Any] | None:
+    def one_backup(self, number: int) -> ListedBackup | None:
         try:
             backup = self._folder.backup(number)
         except Damaged as error:
@@ -81,15 +92,14 @@ class _Verification:
             for file in self._needs[pair]:
                 self.damages[file].backups.add(number)
                 self.damages[file].repositories.add(backup.key_of(name))
-        count, keys = len(backup.repositories), backup.signers.keys
-        return {
-            "number": number,
-            "at": backup.at,
-            "repositories": count,
-            "contents": backup.contents,
-            "missed": backup.missed,
-            "keys": keys,
-        }
+        return ListedBackup(
+            number=number,
+            at=backup.at,
+            repositories=len(backup.repositories),
+            contents=backup.contents,
+            missed=backup.missed,
+            keys=backup.signers.keys,
+        )
 
     def _damaged_of(self, backup: Backup, name: RepoId) -> list[str]:
         try:
@@ -101,18 +111,3 @@ class _Verification:
     def _note(self, error: Damaged) -> str:
         self.damages.setdefault(error.file, Damage(error.flaw))
         return error.file
-
-
-def _backup_line(shown: dict[str, Any]) -> str:
-    missed = f"; it missed {', '.join(shown['missed'])}" if shown["missed"] else ""
-    return f"backup {shown['number']} of {shown['at']}: {shown['contents']}{missed}"
-
-
-def _damage_line(file: str, damage: Damage) -> str:
-    numbers = ", ".join(map(str, sorted(damage.backups)))
-    hurts = (
-        f"it affects {', '.join(sorted(damage.repositories))} in backup {numbers}"
-        if numbers
-        else "no backup is known to need it"
-    )
-    return f"{file} {damage.flaw}: {hurts}"

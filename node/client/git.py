@@ -1,10 +1,10 @@
-"""Runs a short git command and collects its output. Imports and backups stream it instead (``repo/importing/local.py``)."""
+"""Runs a short git command and collects its output. Imports and backups stream it instead (``sending/local.py``)."""
 
 import subprocess
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 
-from node.command.output import CommandError
+from node.client.errors import CommandError
 
 NO_GIT = "git is not installed; run: apt-get install git"
 TIMEOUT_S = 10.0
@@ -41,3 +41,18 @@ def run(
         raise CommandError(f"git cannot be started: {error}") from error
     except subprocess.TimeoutExpired as error:
         raise CommandError(f"git {command} did not finish within {timeout_s:.0f} s") from error
+
+
+def settings_environment(given: list[tuple[str, str]], environ: Mapping[str, str]) -> dict[str, str]:
+    """Returns environment variables that append these git settings to those in ``environ``. The operation is idempotent."""
+    count = environ.get("GIT_CONFIG_COUNT", "")
+    there = [
+        (environ.get(f"GIT_CONFIG_KEY_{number}", ""), environ.get(f"GIT_CONFIG_VALUE_{number}", ""))
+        for number in range(int(count) if count.isdecimal() else 0)
+    ]
+    names = {name for name, _ in given}
+    pairs = [pair for pair in there if pair[0] not in names] + given
+    variables = {"GIT_CONFIG_COUNT": str(len(pairs))}
+    for number, (name, value) in enumerate(pairs):
+        variables |= {f"GIT_CONFIG_KEY_{number}": name, f"GIT_CONFIG_VALUE_{number}": value}
+    return variables

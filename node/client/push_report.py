@@ -10,7 +10,7 @@ from contextlib import suppress
 from io import BytesIO
 
 from api.git.pkt import BadPktLine, packet_size
-from node.command.output import CommandError, Exit
+from node.client.errors import CommandError, Exit
 from node.protocol.model.reasons import Reason, received
 
 REMARKS, FATAL = 2, 3

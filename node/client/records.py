@@ -11,10 +11,11 @@ from node.access.edit import CHANGED_MAX, ENTRIES_MAX
 from node.access.records import RECORD_BYTES_MAX
 from node.answers.access import AccessChanged, AccessPage, RepositoryAccess, WhoAmI
 from node.answers.records import ShownJob, ShownKey, ShownRecord, ShownToken
+from node.client.errors import CommandError, Exit
+from node.client.progress import request_reporter
+from node.client.repositories import each_listed, parsed_name, repository_name
 from node.client.rest import NodeSilent, get, linearizable_reads
 from node.client.writes import Outdated, redone, settled, write
-from node.command.output import CommandError, Exit, Output
-from node.command.repo.repositories import each_listed, parsed_name, repository_name
 from node.protocol.model.ids import OwnerId, RepoId
 from node.protocol.model.names import check_owner
 
@@ -104,7 +105,7 @@ def record(url: str, name: str, *, entries: bool = True) -> ShownRecord:
 def followed(name: str, found: ShownRecord) -> str:
     """Returns the present name of the owner whose record this is, and tells the user if it was renamed."""
     if "renamed_to" in found:
-        Output().warning(f"{name} was renamed to {found['renamed_to']}")
+        request_reporter().warning(f"{name} was renamed to {found['renamed_to']}")
     return found.get("renamed_to", name)
 
 

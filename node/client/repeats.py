@@ -1,9 +1,9 @@
 """Paces and bounds the repeats of a command's step. The caller decides whether the step is safe to repeat."""
 
-import sys
 import time
 from collections.abc import Callable
 
+from node.client.progress import request_reporter
 from node.common.text.printable import printable
 
 PAUSES_S = (0.5, 1.0, 2.0)
@@ -19,10 +19,10 @@ class Repeats:
         self._has_hope, self._pauses_s = has_hope, list(PAUSES_S)
 
     def again(self, reason: str, asked_s: float = 0.0) -> bool:
-        """Returns whether to repeat the step. If so, it has printed the reason, and paused for at least ``asked_s``."""
+        """Returns whether to repeat the step. If so, it has reported the reason, and paused for at least ``asked_s``."""
         if not self._pauses_s or asked_s > ASKED_PAUSE_S_MAX or not self._has_hope():
             return False
         pause_s = max(self._pauses_s.pop(0), asked_s)
-        sys.stderr.write(f"trying again in {pause_s:g} s: {printable(reason)}\n")
+        request_reporter().progress(f"trying again in {pause_s:g} s: {printable(reason)}")
         time.sleep(pause_s)
         return True

@@ -25,9 +25,9 @@ from urllib.parse import quote, urlsplit
 from node.answers.common import Page
 from node.answers.problems import Problem
 from node.client import trust
+from node.client.errors import CommandError, Exit
 from node.client.patient_response import PatientResponse
 from node.client.repeats import Repeats
-from node.command.output import CommandError, Exit
 from node.protocol.model.reasons import Reason
 
 ANSWER_BYTES_MAX = 16 * 1024 * 1024

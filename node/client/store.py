@@ -15,9 +15,9 @@ from hashlib import sha256
 from pathlib import Path
 
 from node.client import git
-from node.command.local.home import write_private_text
-from node.command.output import CommandError
+from node.client.errors import CommandError, Exit
 from node.common.text.files import read_json, read_text
+from node.storage.files import write_private_text
 
 
 @dataclass(frozen=True, slots=True)
@@ -105,3 +105,11 @@ def _git_settings(login: Login) -> str:
 
 def _quoted(text: str) -> str:
     return json.dumps(text, ensure_ascii=False)
+
+
+def clean_token(text: str, source: str) -> str:
+    """Strips the byte order mark and whitespace that an editor may have added to a token file."""
+    token = text.removeprefix("\ufeff").strip()
+    if not (token.isascii() and token.isprintable()):
+        raise CommandError(f"{source} is not a token (invalid characters): copy the token again", Exit.USAGE)
+    return token

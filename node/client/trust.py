@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import IO
 
 from node.client import store
-from node.command.output import CommandError, Exit
+from node.client.errors import CommandError, Exit
 from node.common.text.files import decode, read_limited
 
 _CERTIFICATE = re.compile(r"-----BEGIN CERTIFICATE-----[\w\s+/=]+-----END CERTIFICATE-----", re.ASCII)

@@ -2,7 +2,7 @@
 
 from urllib.parse import quote, urlsplit
 
-from node.command.output import CommandError, Exit
+from node.client.errors import CommandError, Exit
 from node.common.text.hosts import is_loopback_host, url_host
 
 

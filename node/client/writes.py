@@ -15,10 +15,11 @@ from typing import Any, TypeVar
 from node.answers.common import Noted
 from node.answers.history import TransactionState
 from node.answers.outcomes import Unsettled
+from node.client.errors import CommandError, Exit
+from node.client.progress import Reporter
 from node.client.repeats import Repeats
 from node.client.rest import GATEWAY_ERRORS, TIMEOUT_S, Body, NodeAnswer, NodeSilent, get, has_quorum, refuse, request
-from node.command.cluster.transactions import command_for
-from node.command.output import CommandError, Exit, Output
+from node.client.transactions import command_for
 
 LOOKUP_S = 10.0
 """How long a write looks up an unknown outcome. It is short, because the node has already waited for slow voters."""
@@ -112,10 +113,10 @@ def _still_unknown(answer: NodeAnswer) -> CommandError:
     return CommandError(f"outcome unknown, the write is still being settled; check with: {command}", Exit.UNKNOWN)
 
 
-def show_notes(body: Noted, output: Output) -> Noted:
-    """Prints what a committed write has meant for a wiki, and returns it as a field for ``--json``."""
+def show_notes(body: Noted, reporter: Reporter) -> Noted:
+    """Reports what a committed write has meant for a wiki, and returns it as a field for ``--json``."""
     for note in body.get("notes", ()):
-        output.warning(note)
+        reporter.warning(note)
     return {"notes": body["notes"]} if "notes" in body else {}
 
 

@@ -2,8 +2,8 @@
 
     commands     the table of all commands, with the function of each
     options      the options that many commands share
-    client       HTTP to a node
-    output       progress on stderr, results on stdout, exit codes
+    output       progress on stderr, results on stdout
 
+They reach a cluster through ``node.client``.
 Everything here is synchronous: a command is a short-lived process of its own.
 """

@@ -13,10 +13,12 @@ import time
 from urllib.parse import urlsplit
 
 from node.client import git, store
+from node.client.errors import CommandError
+from node.client.git import settings_environment
+from node.client.store import clean_token
 from node.command.local import git_credentials, processes, regions
 from node.command.local.home import Cluster, ClusterNode, Home
 from node.command.local.link_files import LinkFiles
-from node.command.output import CommandError, Exit
 from node.common.text.files import read_toml
 
 TOKEN_VARIABLE = "GITQUORUM_TOKEN"
@@ -127,20 +129,12 @@ class CredentialStore:
                 "credential",
                 "fill",
                 given=f"protocol={protocol}\nhost={host}\n" + (f"path={path}\n" if path else "") + "\n",
-                environment={**os.environ, **git_credentials.environment(settings, os.environ), **quiet},
+                environment={**os.environ, **settings_environment(settings, os.environ), **quiet},
             )
         except CommandError:
             return ""
         found = dict(line.partition("=")[::2] for line in done.stdout.splitlines())
         return found.get("password", "") if done.returncode == 0 else ""
-
-
-def clean_token(text: str, source: str) -> str:
-    """Strips the byte order mark and whitespace that an editor may have added to a token file."""
-    token = text.removeprefix("\ufeff").strip()
-    if not (token.isascii() and token.isprintable()):
-        raise CommandError(f"{source} is not a token (invalid characters): copy the token again", Exit.USAGE)
-    return token
 
 
 def _address(url: str) -> Address:

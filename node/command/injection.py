@@ -8,6 +8,7 @@ from collections.abc import Callable, Iterator
 from inspect import Parameter, Signature, signature
 from typing import Annotated, Any, get_args, get_origin
 
+from node.client.progress import reporting_requests_to
 from node.command.local.home import Home
 from node.command.options import Apply, At, From, Json, Yes, home_of
 from node.command.output import Output
@@ -22,7 +23,8 @@ def callback_for(function: Function, before: Callable[[], None]) -> Callable[...
 
     def callback(**given: Any) -> None:
         before()
-        _call(function, given, {})
+        with reporting_requests_to(Output()):
+            _call(function, given, {})
 
     unique = {each.name: each for each in _parsed(function)}.values()
     parameters = sorted(unique, key=lambda each: _LAST.index(each.annotation) if each.annotation in _LAST else -1)

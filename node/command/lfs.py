@@ -1,31 +1,21 @@
-"""The ``gitquorum lfs`` commands, and the large-file uploads used by ``restore`` and ``repo import``."""
+"""The ``gitquorum lfs`` commands."""
 
-from collections.abc import Callable, Mapping
-from contextlib import closing
-from dataclasses import replace
-from functools import partial
-from pathlib import Path
-from typing import Annotated, Any, TypedDict
+from typing import Annotated, Any
 from urllib.parse import quote
 
 import typer
 
 from node.answers.recovery import UnneededFile, UnneededFiles
-from node.client.repeats import Repeats
-from node.client.rest import Connection, NodeAnswer, authorization, get, linearizable_reads, repeating, request
+from node.client.errors import CommandError, Exit
+from node.client.repositories import repository_name
+from node.client.rest import get, linearizable_reads, request
+from node.client.wording import counted
 from node.command.options import NodeUrl, RepoName
-from node.command.output import CommandError, Exit, Output, Progress, table
-from node.command.repo.repositories import counted, repository_name
+from node.command.output import Output, table
 
-SILENCE_S = 60.0
 PRUNE_S = 600.0
-PROGRESS_S = 5.0
 
 _JSON = {"Content-Type": "application/vnd.git-lfs+json"}
-
-
-class _Uploaded(TypedDict):
-    version: int
 
 
 @linearizable_reads()
@@ -55,25 +45,3 @@ def prune(url: NodeUrl, output: Output, *, delete: Annotated[bool, typer.Option(
         output.result(files, table(("file", "bytes", "upload"), [tuple(file.values()) for file in files]))
     told = f"deleted {what}" if delete else f"no repository refers to {what}; delete them with: gitquorum lfs prune --yes"
     output.result(files, told if files else "the bucket has no unreferenced file older than a day")
-
-
-def upload_all(
-    url: str, name: str, files: Mapping[str, Path], output: Output, reached: Callable[[int], None] = lambda version: None
-) -> None:
-    """Uploads ``files`` (keyed by SHA-256). After each upload, calls ``reached`` with the repository's new version.
-    Raises ``CommandError`` and ``NodeSilent``."""
-    progress = Progress(output, PROGRESS_S)
-    for done, (sha256, path) in enumerate(files.items()):
-        progress.report(f"{name}: {done:,} of {len(files):,} large files uploaded")
-        put = partial(_put, url, f"/{name}.git/info/lfs/objects/{sha256}", path)
-        answer = repeating(put, Repeats(), idempotent=True, if_lost=True)
-        answer.require(f"large file {sha256} was not uploaded")
-        reached(answer.body_as(_Uploaded)["version"])
-
-
-def _put(url: str, target: str, path: Path) -> NodeAnswer:
-    with path.open("rb") as file, closing(Connection(url, SILENCE_S)) as connection:
-        headers = {**authorization(url), "Content-Length": str(path.stat().st_size)}
-        with connection.request("PUT", target, headers, file) as response:
-            answer, version = response.answer(), int(response.headers.get("X-Gitquorum-Version", "0"))
-            return replace(answer, body=_Uploaded(version=version)) if answer.ok else answer

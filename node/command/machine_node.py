@@ -11,8 +11,8 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 
 from node.client import store
+from node.client.errors import CommandError, Exit
 from node.command.local.home import Cluster, Home, how_to_run
-from node.command.output import CommandError, Exit
 from node.common.platform.installation import NODE_FOLDER, systemd
 
 ROOT_VARIABLE = "GITQUORUM_SYSTEM_ROOT"

@@ -11,12 +11,12 @@ from typing import Annotated, Literal
 import typer
 
 from node.client import store, trust
+from node.client.errors import CommandError, Exit
 from node.client.rest import first_alive
 from node.client.urls import node_url
 from node.command.credential_store import CredentialStore
 from node.command.local.home import Home, NoCluster
 from node.command.machine_node import MachineNode, as_owner_of
-from node.command.output import CommandError, Exit
 from node.command.remote.cluster import RemoteHome
 from node.common.text.printable import printable_lines
 

@@ -5,10 +5,8 @@ Scripts may rely on the exit codes (``docs/reference/command.md``) and on the JS
 
 import json
 import sys
-import time
 from collections.abc import Collection, Iterator, Mapping, MappingView, Sequence
 from contextlib import contextmanager
-from enum import IntEnum
 from itertools import islice
 from typing import Any
 
@@ -19,34 +17,8 @@ from rich.text import Text
 from node.common.text.printable import printable, printable_lines
 
 PIPE_WIDTH = 400
-SHOWN_MAX = 10
 TOKENS_PER_WRITE = 10_000
 """JSON tokens are written in batches. Standard output may be unbuffered, and one system call per token would be too slow."""
-
-
-class Exit(IntEnum):
-    """The exit code of the process."""
-
-    OK = 0
-    """The command succeeded, or there was nothing to do."""
-    FAILED = 1
-    """The command failed and printed the reason."""
-    USAGE = 2
-    """The command line is wrong, or does not fit the existing cluster."""
-    NOT_FOUND = 3
-    """No such node, repository or transaction."""
-    UNAVAILABLE = 4
-    """No node answers, or no quorum was reached. The request certainly had no effect, so a retry is safe."""
-    UNKNOWN = 5
-    """The request was sent, but its outcome is not known yet. Query the transaction to find out."""
-
-
-class CommandError(Exception):
-    """Ends a command with a one-line error message that tells the user what to do."""
-
-    def __init__(self, message: str, code: Exit = Exit.FAILED) -> None:
-        super().__init__(message)
-        self.code = code
 
 
 class _PlainConsole(Console):
@@ -92,19 +64,6 @@ class Output:
             self._out.print(human)
 
 
-class Progress:
-    """Shows at most one line of progress every ``every_s`` seconds."""
-
-    def __init__(self, output: Output, every_s: float = 2.0) -> None:
-        self._output, self._every_s = output, every_s
-        self._reported_at = time.monotonic()
-
-    def report(self, line: str) -> None:
-        if time.monotonic() - self._reported_at >= self._every_s:
-            self._output.progress(line)
-            self._reported_at = time.monotonic()
-
-
 def json_pieces(data: Any, indent: int | None = None) -> Iterator[str]:
     """Encodes JSON incrementally. A mapping's key or value view is encoded as an array, without loading it all at once."""
     tokens = json.JSONEncoder(indent=indent, default=_Array).iterencode(data)
@@ -144,15 +103,6 @@ def facts(pairs: Mapping[str, object]) -> Table:
     for name, value in pairs.items():
         made.add_row(_cell(name), _cell(value))
     return made
-
-
-def megabytes(size_bytes: int) -> str:
-    return f"{size_bytes / 1e6:.1f} MB"
-
-
-def some(items: Sequence[object]) -> str:
-    """Names the first few items, and counts the others."""
-    return ", ".join(map(str, items[:SHOWN_MAX])) + f" and {len(items) - SHOWN_MAX:,} more" * (len(items) > SHOWN_MAX)
 
 
 def _cell(value: object) -> Text:

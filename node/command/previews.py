@@ -5,15 +5,11 @@ from typing import Annotated
 
 import typer
 
+from node.client.errors import CommandError, Exit
 from node.client.rest import Body, NodeAnswer
-from node.command.output import CommandError, Exit, Output
+from node.command.output import Output
 
 DryRun = Annotated[bool, typer.Option("--dry-run", help="Only show what would be deleted.")]
-
-
-def announce(statement: Iterable[str], output: Output) -> None:
-    for line in statement:
-        output.progress(line)
 
 
 def show_dry_run(result: Mapping[str, object], statement: Iterable[str], output: Output) -> None:

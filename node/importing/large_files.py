@@ -12,9 +12,9 @@ from pathlib import Path
 from typing import Any
 from urllib.parse import unquote, urlsplit
 
+from node.client.errors import CommandError
 from node.client.rest import NodeAnswer, refuse, request
 from node.client.sending.local import LocalRepository
-from node.command.output import CommandError
 from node.importing.pointers import Pointer
 from node.importing.source import Remote
 from node.importing.workspace import Workspace

@@ -6,7 +6,7 @@ from contextlib import suppress
 from dataclasses import dataclass
 
 from node.client.sending.local import LocalGitFailed, LocalRepository
-from node.command.repo.repositories import counted
+from node.client.wording import counted
 from node.importing.source import shown
 
 KEYS = r"^(lfs\.(url|pushurl)|remote\..*\.lfs(push)?url)$"

@@ -1,12 +1,11 @@
-"""The result of an import, and the list of omissions printed at the end of an import or a restore."""
+"""The result of an import."""
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
 
-from node.command.output import Output
-from node.command.previews import announce, show_dry_run
-from node.command.repo.repositories import counted
+from node.client.progress import Reporter, announce
+from node.client.wording import counted
 from node.importing.pointers import some_of
 from node.protocol.model.names import STANDARD_NAMESPACES
 
@@ -72,16 +71,8 @@ class Report:
         return counts | {"other_refs": len(self.refs) - sum(counts.values())}
 
 
-def announce_losses(losses: Sequence[str], output: Output) -> None:
-    announce((f"--prune {line}" for line in losses), output)
-
-
-def show_losses(losses: Mapping[str, Sequence[str]], output: Output) -> dict[str, Any]:
-    """Ends a dry run. ``losses`` describes what ``--prune`` would do to each repository."""
-    result = {"losses": dict(sorted(losses.items()))}
-    statement = [f"{name}: --prune {line}" for name in sorted(losses) for line in losses[name]]
-    show_dry_run(result, statement or ["Found nothing that --prune deletes or overwrites."], output)
-    return result
+def announce_losses(losses: Sequence[str], reporter: Reporter) -> None:
+    announce((f"--prune {line}" for line in losses), reporter)
 
 
 def divergence(name: str, refs: list[str]) -> str:
@@ -89,7 +80,3 @@ def divergence(name: str, refs: list[str]) -> str:
         f"{name} differs from the source in {counted(len(refs), 'ref')}; merge the changes into the source, "
         f"or overwrite them here with --update --prune:{some_of(refs)}"
     )
-
-
-def listed(left_out: Sequence[str]) -> list[str]:
-    return ["left out or changed:", *(f"  {line}" for line in left_out)] if left_out else []

@@ -24,13 +24,15 @@ from node.access.records import ABOUT_MAX, SHORT_ABOUT_MAX
 from node.answers.outcomes import Created, Edited
 from node.answers.repositories import PushLimits, Repository
 from node.client import trust
-from node.client.rest import NodeSilent, authorization, get, request
+from node.client.errors import CommandError, Exit
+from node.client.progress import Reporter, Silent
+from node.client.repositories import clone_url, format_field, format_in, path_of, repository_name
+from node.client.rest import NodeSilent, authorization, get, linearizable_reads, request
 from node.client.sending.local import LocalGitFailed, LocalRepository
 from node.client.sending.pieces import Sender, refs_of
+from node.client.uploads import upload_all
+from node.client.wording import counted
 from node.client.writes import settled, show_notes, write
-from node.command.lfs import upload_all
-from node.command.output import CommandError, Exit, Output
-from node.command.repo.repositories import clone_url, counted, format_field, format_in, path_of, repository_name
 from node.common.text.import_source import creation_key
 from node.importing.large_files import absent_from, collect
 from node.importing.lfsconfig import redirects_in, warnings_about
@@ -83,38 +85,30 @@ class _FilesMissing(CommandError):
     """The source did not send some large files. A rerun has to download only the missing files."""
 
 
-class _Silent(Output):
-    """Discards output, so that a background thread does not garble git's progress line."""
-
-    def progress(self, line: str) -> None:
-        pass
-
-    def warning(self, line: str) -> None:
-        pass
-
-
-def import_repository(url: str, job: Job, output: Output) -> Report:
+@linearizable_reads()
+def import_repository(url: str, job: Job, reporter: Reporter) -> Report:
     """Raises ``CommandError`` and ``NodeSilent``. Diverged refs raise no error; they are reported in ``Report.problem``."""
-    with _prepared(url, job, output) as prepared:
+    with _prepared(url, job, reporter) as prepared:
         return prepared.run()
 
 
-def pruned_refs(url: str, job: Job, output: Output) -> list[str]:
+@linearizable_reads()
+def pruned_refs(url: str, job: Job, reporter: Reporter) -> list[str]:
     """Describes the refs that ``--prune`` would delete or overwrite. Only the local copy of the source changes."""
-    with _prepared(url, job, output) as prepared:
+    with _prepared(url, job, reporter) as prepared:
         return prepared.preview()
 
 
 @contextmanager
-def _prepared(url: str, job: Job, output: Output) -> Iterator["_Import"]:
+def _prepared(url: str, job: Job, reporter: Reporter) -> Iterator["_Import"]:
     location = os.path.abspath(job.source) if os.path.exists(job.source) else job.source
     with workspace(shown(location), repository_name(job.name).key, lasting=job.update) as folder:
-        yield _Import(url, job, Remote(location, job.git_settings, job.quiet, job.retry), folder, output)
+        yield _Import(url, job, Remote(location, job.git_settings, job.quiet, job.retry), folder, reporter)
 
 
 class _Import:
-    def __init__(self, url: str, job: Job, source: Remote, folder: Workspace, output: Output) -> None:
-        self._url, self._job, self._source, self._folder, self._output = url, job, source, folder, output
+    def __init__(self, url: str, job: Job, source: Remote, folder: Workspace, reporter: Reporter) -> None:
+        self._url, self._job, self._source, self._folder, self._reporter = url, job, source, folder, reporter
         self._name, self._repository = job.name, repository_name(job.name)
         self._path, self._check_with = path_of(self._repository), f"gitquorum repo show {job.name}"
         self._local = LocalRepository(folder.copy)
@@ -168,7 +162,7 @@ class _Import:
         if answer.status != 409:
             created = settled(answer, f"{self._name} was not created", Created)
             self._created_version = created["version"]
-            show_notes(created, self._output)
+            show_notes(created, self._reporter)
 
     def _existing_refs(self, selection: Selection, head: str | None) -> dict[str, str]:
         """Returns the refs of a pre-existing repository. Raises ``CommandError`` if the import must not modify it."""
@@ -178,7 +172,7 @@ class _Import:
         if not self._job.update:
             there = {str(recovered_ref(ref)): oid for ref, oid in selection.refs.items()}
             check_resumable(self._url, self._repository, head, there, here)
-            self._output.progress(f"{self._name} exists: continuing an earlier import")
+            self._reporter.progress(f"{self._name} exists: continuing an earlier import")
         return here
 
     def _transfer(self, selection: Selection, head: str | None, here: Mapping[str, str]) -> Report:
@@ -200,15 +194,15 @@ class _Import:
             files, reason = self._collect(absent, [each.url for each in redirects])
         if not live and (files or self._local.packed_bytes() > QUICK_BYTES):
             self._mark_incomplete()
-        self._sender = sender = Sender(self._url, self._name, self._folder.copy, self._output, purpose="import", live=live)
+        self._sender = sender = Sender(self._url, self._name, self._folder.copy, self._reporter, purpose="import", live=live)
         steps = plan(there, sender.refs, prune=job.prune, is_imported=selection.accepts, is_ancestor=self._is_ancestor)
         if job.prune:
-            announce_losses(steps.losses(sender.refs, self._is_ancestor), self._output)
+            announce_losses(steps.losses(sender.refs, self._is_ancestor), self._reporter)
         sender.missing_files = len(files) < len(absent)
         moves_head = head is not None and get(self._url, self._path).body_as(Repository).get("head", head) != head
         may_be_archived = job.archived is not None and self._created_version is None
         with unarchived(self._url, self._name) if may_be_archived and (steps or files or moves_head) else nullcontext():
-            upload_all(self._url, self._name, files, self._output, self._count_upload)
+            upload_all(self._url, self._name, files, self._reporter, self._count_upload)
             problem = self._write(sender, steps, head, moves_head=moves_head)
         shutil.rmtree(self._folder.large_files, ignore_errors=True)
 
@@ -256,7 +250,8 @@ class _Import:
         empty = LocalRepository(self._folder.path / "mark.git")
         with suppress(CommandError, NodeSilent):
             empty.create(self._format)
-            sender = Sender(self._url, self._name, empty.path, _Silent(), purpose="import")
+            # A line from this thread would garble git's progress line.
+            sender = Sender(self._url, self._name, empty.path, Silent(), purpose="import")
             sender.mark_incomplete()
             self._changes += sender.changes
         shutil.rmtree(empty.path, ignore_errors=True)
@@ -280,13 +275,13 @@ class _Import:
         headers = [(f"http.{self._url}.extraHeader", f"{name}: {value}") for name, value in authorization(self._url).items()]
         cluster = Remote(clone_url(self._url, self._name), [*headers, *trust.git_settings(self._url)], quiet=True)
         if here and not self._folder.copy.exists():
-            self._output.progress(f"reading {self._name}, to find out what is new")
+            self._reporter.progress(f"reading {self._name}, to find out what is new")
             with suppress(CommandError):
                 cluster.clone(self._folder.copy)
-        self._output.progress(f"reading {shown(self._job.source)}")
+        self._reporter.progress(f"reading {shown(self._job.source)}")
         refs = download(self._source, self._folder.copy, selection)
         if any(ref.startswith(CONFLICTS_PREFIX) for ref in refs):
-            self._output.progress(f"the refs below {CONFLICTS_PREFIX} are stored below {RECOVERED_PREFIX}")
+            self._reporter.progress(f"the refs below {CONFLICTS_PREFIX} are stored below {RECOVERED_PREFIX}")
         known = self._local.present(here.values())
         if unknown := [ref for ref, oid in here.items() if oid not in known and ref in refs]:
             with suppress(CommandError):
@@ -299,7 +294,7 @@ class _Import:
     def _collect(self, wanted: Sequence[Pointer], servers: list[str]) -> tuple[dict[str, Path], str]:
         """Returns the large files that can be uploaded, and the reason why the remaining files are unavailable."""
         if wanted:
-            self._output.progress(f"reading {counted(len(wanted), 'large file')}")
+            self._reporter.progress(f"reading {counted(len(wanted), 'large file')}")
         files, reason = collect(self._source, self._folder, wanted, servers)
         for sha256, path in files.items():
             if (size := path.stat().st_size) > (limit := self._limits.get("lfs_file_bytes_max", size)):
@@ -330,7 +325,7 @@ class _Import:
             answer = write(self._url, "PATCH", self._path, {"head": head}, check_with=self._check_with)
             try:
                 settled(answer, f"the default branch of {self._name} was not changed to {head}", Edited)
-                self._output.progress(f"the default branch of {self._name} is now {head}, as in the source")
+                self._reporter.progress(f"the default branch of {self._name} is now {head}, as in the source")
             except CommandError as error:
                 problem = str(error)
         sender.delete(steps.deletions)
@@ -366,12 +361,12 @@ class _Import:
             raise
         finally:
             if self._folder.keep and not self._job.update and self._folder.copy.exists():
-                self._output.warning(f"the download stays in {self._folder.path} for the next run")
+                self._reporter.warning(f"the download stays in {self._folder.path} for the next run")
 
     def _unmark(self) -> None:
         """Clears the incomplete marker after a refused import. It stays if any of the source's refs have been written."""
         with suppress(CommandError, NodeSilent):
-            sender = Sender(self._url, self._name, self._folder.copy, _Silent(), purpose="import")
+            sender = Sender(self._url, self._name, self._folder.copy, Silent(), purpose="import")
             if self._sender is None or all(ref.startswith(TEMPORARY_PREFIXES) for ref in sender.refs):
                 sender.finish()
 

@@ -11,11 +11,11 @@ An update or a resumed import must not mix two projects. So the repository must 
 from collections.abc import Iterable, Mapping
 
 from node.answers.history import Entry, HistoryAnswer, Submission
+from node.client.errors import CommandError
+from node.client.repositories import path_of
 from node.client.rest import get_even_if_incomplete
 from node.client.sending.local import LocalRepository
 from node.client.sending.pieces import all_pages
-from node.command.output import CommandError
-from node.command.repo.repositories import path_of
 from node.common.text.import_source import source_digest
 from node.protocol.model.names import INCOMPLETE_PREFIXES, TEMPORARY_PREFIXES, RepositoryName
 from node.protocol.model.object_format import ObjectFormat

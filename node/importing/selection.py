@@ -3,8 +3,8 @@
 from collections import Counter
 from dataclasses import dataclass, field
 
-from node.command.output import CommandError
-from node.command.repo.repositories import counted
+from node.client.errors import CommandError
+from node.client.wording import counted
 from node.protocol.model.names import (
     INCOMPLETE_PREFIXES,
     STANDARD_NAMESPACES,

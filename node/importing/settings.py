@@ -6,8 +6,8 @@ from contextlib import contextmanager
 from node.access.visibility import Visibility
 from node.answers.access import RepositoryAccess
 from node.client.records import change, record
+from node.client.repositories import path_of, repository_name
 from node.client.rest import get
-from node.command.repo.repositories import path_of, repository_name
 
 
 def set_settings(url: str, name: str, settings: Mapping[str, object]) -> None:

@@ -8,10 +8,9 @@ from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
-from node.client.git import NO_GIT
+from node.client.errors import CommandError
+from node.client.git import NO_GIT, settings_environment
 from node.client.sending.local import ERROR_BYTES_MAX, LocalRepository
-from node.command.local.git_credentials import environment
-from node.command.output import CommandError
 from node.importing.selection import Selection
 from node.protocol.model.default_branch import choose_default
 from node.protocol.model.ids import RefName
@@ -80,7 +79,7 @@ class Remote:
         kept = {name: value for name, value in os.environ.items() if name not in _LOCATIONS}
         if any(name.endswith(".sslCAInfo") for name, _ in self.settings):
             kept.pop("GIT_SSL_CAINFO", None)  # git prefers this variable to any setting
-        kept |= environment([*self.settings, *settings], kept) | ({"GIT_TERMINAL_PROMPT": "0"} if self.quiet else {})
+        kept |= settings_environment([*self.settings, *settings], kept) | ({"GIT_TERMINAL_PROMPT": "0"} if self.quiet else {})
         try:
             done = subprocess.run(
                 ["git", *options, command, *arguments],

@@ -15,7 +15,7 @@ from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
 
-from node.command.output import CommandError
+from node.client.errors import CommandError
 
 
 @dataclass(slots=True)

@@ -4,7 +4,7 @@ releases, further logins and the last use of a token. Their owners are renamed a
 import os
 import random
 
-from node.command.local.git_credentials import environment
+from node.client.git import settings_environment
 from tests.compatibility import receiver
 from tests.support.cluster.harness import Work, git
 from tests.support.fakes.canned_server import Server, answering
@@ -85,6 +85,6 @@ def _imported(cluster):
         source.answer("imported", "/releases", [draft, published])
         source.answer("imported", "/releases/latest", published)
         source.answer("imported", "/releases/assets/7", random.randbytes(300))
-        variables = environment([(f"url.{sources}/.insteadOf", f"{host.url}/acme/")], os.environ)
+        variables = settings_environment([(f"url.{sources}/.insteadOf", f"{host.url}/acme/")], os.environ)
         cluster.cli("repo", "import", "--all", f"{host.url}/acme", "firm", env=variables | {"GITQUORUM_SOURCE_TOKEN": "secret"})
     assert cluster.read(1, "/api/v3/repos/firm/imported/releases/latest")["published_at"] == PUBLISHED

@@ -13,7 +13,7 @@ from unittest.mock import patch
 
 import typer.main
 
-from node.client import rest as client
+from node.client import rest
 
 DELAYS_S = (0, 0, 0, 0, 0.001, 0.003, 0.01, 0.1)
 """Each request is delayed by one of these. A message between nodes takes about a millisecond."""
@@ -83,13 +83,13 @@ class _Command(threading.Thread):
 
 def _process():
     """Returns the global state that each command would have to itself in a real process."""
-    return sys.stdout, sys.stderr, list(client._wallet), {key: value for key, value in os.environ.items() if "GITQUORUM" in key}
+    return sys.stdout, sys.stderr, list(rest._wallet), {key: value for key, value in os.environ.items() if "GITQUORUM" in key}
 
 
 def _swap(state):
     *_, variables = before = _process()
     for key in variables:
         del os.environ[key]
-    sys.stdout, sys.stderr, client._wallet[:], variables = state
+    sys.stdout, sys.stderr, rest._wallet[:], variables = state
     os.environ.update(variables)
     return before

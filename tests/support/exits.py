@@ -4,7 +4,7 @@ from contextlib import contextmanager
 
 import pytest
 
-from node.command.output import CommandError
+from node.client.errors import CommandError
 
 
 @contextmanager

@@ -12,6 +12,7 @@ from node.command.commands import SECTIONS
 from node.command.lazy import LazyGroup
 
 ROOT = Path(__file__).parents[2]
+CLIENTS = ("node/command/", "node/client/", "node/backup/", "node/importing/")
 ADVICE = ("node/command/doctor/*.py", "node/command/cluster/copies.py", "node/crypto/validity.py", "docs/run/monitoring.md")
 CALL = re.compile(r"""(?:[`"(]|[:;&] |run )gitquorum (?:-C \S+ )?([a-z][a-z-]+)(?: ([a-z][a-z-]+))?""")
 
@@ -78,7 +79,7 @@ def test_a_message_for_any_user_says_who_may_run_a_privileged_command():
 
 
 def test_a_refusal_for_a_limit_gives_the_number():
-    refusals = [(file, text) for file, text in messages() if LIMIT.search(text) and not file.startswith("node/command/")]
+    refusals = [(file, text) for file, text in messages() if LIMIT.search(text) and not file.startswith(CLIENTS)]
     refusals = [(file, text) for file, text in refusals if re.search("[:;.,(]|oo many", text)]  # the others are titles
     vague = [each for each in refusals if not re.search(r"(?i)\{[^}]*(max|most|limit)|\d", each[1])]
     assert len(refusals) > 15

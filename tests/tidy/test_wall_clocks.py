@@ -38,7 +38,7 @@ EXCEPTIONS = {
         "node/command/setup/names.py"
     ),
     "the age of this machine's backup, which only raises a warning": (
-        "node/common/platform/operator_files.py node/backup/keys.py node/command/setup/schedule.py"
+        "node/common/platform/operator_files.py node/command/backup/machine.py node/command/setup/schedule.py"
     ),
     "a pause that another server requests": "node/hooks/receivers.py node/importing/hosts/api.py",
 }

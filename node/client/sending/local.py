@@ -8,8 +8,8 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import IO
 
+from node.client.errors import CommandError
 from node.client.git import NO_GIT
-from node.command.output import CommandError
 from node.protocol.model.object_format import ObjectFormat
 
 ERROR_BYTES_MAX = 2000

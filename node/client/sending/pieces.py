@@ -12,13 +12,15 @@ from urllib.parse import quote
 
 from node.answers.history import HistoryAnswer
 from node.answers.repositories import RefPage, Repository
+from node.client.errors import CommandError, Exit
+from node.client.progress import Reporter
+from node.client.repositories import path_of, repository_name
 from node.client.rest import get, get_even_if_incomplete
 from node.client.sending.local import LocalRepository
 from node.client.sending.push import MEGABYTE
 from node.client.sending.ref_batches import may_be_split, portions, written
 from node.client.sending.splitter import Splitter
-from node.command.output import CommandError, Exit, Output
-from node.command.repo.repositories import counted, path_of, repository_name
+from node.client.wording import counted
 from node.protocol.features import Feature
 from node.protocol.levels import LOWEST
 from node.protocol.model.names import INCOMPLETE_PREFIXES, PIECES_PREFIXES, TEMPORARY_PREFIXES
@@ -35,7 +37,14 @@ class Sender:
     """Methods raise ``CommandError`` and ``NodeSilent``."""
 
     def __init__(
-        self, url: str, name: str, git_dir: Path, output: Output, *, purpose: Literal["import", "restore"], live: bool = False
+        self,
+        url: str,
+        name: str,
+        git_dir: Path,
+        reporter: Reporter,
+        *,
+        purpose: Literal["import", "restore"],
+        live: bool = False,
     ) -> None:
         """The repository must exist. If ``live`` is set, the repository is already complete and is never marked incomplete."""
         path = path_of(repository_name(name))
@@ -47,7 +56,7 @@ class Sender:
         """The number of changes that this sender has committed."""
         self.missing_files = False
         """If true, pushes may refer to large files that the repository does not have (L4)."""
-        self._url, self._name, self._output = url, name, output
+        self._url, self._name, self._reporter = url, name, reporter
         self._local = LocalRepository(git_dir)
         usual, lowest = PIECES_PREFIXES if live else INCOMPLETE_PREFIXES
         self._level = self.limits.get("level", LOWEST)
@@ -84,7 +93,7 @@ class Sender:
         except CommandError as error:
             if error.code is not Exit.FAILED:
                 raise
-            self._output.warning(f"{self._name} is not marked as incomplete, so clients can clone a part of it: {error}")
+            self._reporter.warning(f"{self._name} is not marked as incomplete, so clients can clone a part of it: {error}")
 
     def delete(self, refs: Iterable[str]) -> None:
         self._push({ref: ObjectFormat.of(self.refs[ref]).zero for ref in refs}, None)
@@ -99,7 +108,7 @@ class Sender:
         refusal = Feature.INCOMPLETE_REPOSITORIES.refusal(what, self._level)
         if refusal and self._prefix.startswith(INCOMPLETE_PREFIXES):
             raise CommandError(refusal)
-        self._output.progress(f"{self._name} is larger than one push may be, so it is sent in pieces")
+        self._reporter.progress(f"{self._name} is larger than one push may be, so it is sent in pieces")
         pieces, number, sent_bytes = splitter.pieces(tips), 0, 0
         piece = next(pieces)
         with ThreadPoolExecutor(1) as packer:
@@ -111,7 +120,7 @@ class Sender:
                 finally:
                     pack.unlink()
                 total = max(splitter.total_bytes, sent_bytes) / MEGABYTE
-                self._output.progress(f"{self._name}: piece {number} stored, {sent_bytes / MEGABYTE:,.1f} of {total:,.1f} MB")
+                self._reporter.progress(f"{self._name}: piece {number} stored, {sent_bytes / MEGABYTE:,.1f} of {total:,.1f} MB")
                 piece = following.result()
         return piece.pack
 
@@ -122,7 +131,7 @@ class Sender:
         done = 0
         for portion in portions(refs, head):
             for _ in written(
-                self._url, self._name, portion, pack, self._output, old=self.refs, missing_files=self.missing_files
+                self._url, self._name, portion, pack, self._reporter, old=self.refs, missing_files=self.missing_files
             ):
                 self.changes, pack = self.changes + 1, None
             for ref, oid in portion.items():
@@ -131,7 +140,7 @@ class Sender:
                 else:
                     self.refs[ref] = oid
             if (done := done + len(portion)) < len(refs):
-                self._output.progress(f"{self._name}: {done:,} of {counted(len(refs), 'ref')} written")
+                self._reporter.progress(f"{self._name}: {done:,} of {counted(len(refs), 'ref')} written")
 
 
 def refs_of(url: str, name: str) -> dict[str, str]:

@@ -9,10 +9,11 @@ from collections.abc import Iterator, Mapping
 from pathlib import Path
 
 from api.git.pkt import FLUSH_PKT, pkt
+from node.client.errors import CommandError, Exit
+from node.client.progress import Reporter
 from node.client.push_report import read_report
 from node.client.repeats import Repeats
 from node.client.rest import GATEWAY_ERRORS, Connection, NodeSilent, Response, authorization, has_quorum
-from node.command.output import CommandError, Exit, Output
 from node.protocol.model.metadata_refs import RESTORE_OPTION, is_metadata
 from node.protocol.model.object_format import ObjectFormat, is_zero
 
@@ -29,7 +30,7 @@ def push(
     name: str,
     refs: Mapping[str, str],
     pack: Path | None,
-    output: Output,
+    reporter: Reporter,
     *,
     old: Mapping[str, str] | None = None,
     missing_files: bool = False,
@@ -56,12 +57,12 @@ def push(
     repeats = Repeats(lambda: has_quorum(url))
     try:
         while True:
-            body = _Body(head, pack, output)
+            body = _Body(head, pack, reporter)
             with connection.request("POST", f"/{name}.git/git-receive-pack", headers, body) as answer:
                 if answer.status in GATEWAY_ERRORS:
                     raise NodeSilent(f"a proxy returned HTTP {answer.status}", sent=True)
                 if answer.status == 200:
-                    return _finish(answer, output)
+                    return _finish(answer, reporter)
                 said = answer.read(1000).decode("utf-8", "replace").strip() or f"the node returned HTTP {answer.status}"
             if answer.status not in (429, 503) or answer.retry_after_s is None or not repeats.again(said, answer.retry_after_s):
                 raise CommandError(said)
@@ -77,11 +78,11 @@ def push(
 class _Body:
     """Yields the request body in chunks, and counts the bytes sent."""
 
-    def __init__(self, head: bytes, pack: Path | None, output: Output) -> None:
+    def __init__(self, head: bytes, pack: Path | None, reporter: Reporter) -> None:
         self.sent = 0
         self._head = head
         self._pack = pack
-        self._output = output
+        self._reporter = reporter
 
     def __iter__(self) -> Iterator[bytes]:
         yield self._head
@@ -94,7 +95,7 @@ class _Body:
                 yield piece
                 before, self.sent = self.sent, self.sent + len(piece)
                 if self.sent // PROGRESS_BYTES > before // PROGRESS_BYTES:
-                    self._output.progress(f"sent {self.sent // MEGABYTE} of {total // MEGABYTE} MB")
+                    self._reporter.progress(f"sent {self.sent // MEGABYTE} of {total // MEGABYTE} MB")
 
 
 def _commands(refs: Mapping[str, str], old: Mapping[str, str], object_format: ObjectFormat, *, missing_files: bool) -> bytes:
@@ -105,12 +106,12 @@ def _commands(refs: Mapping[str, str], old: Mapping[str, str], object_format: Ob
     return b"".join(map(pkt, lines)) + FLUSH_PKT + (options and options + FLUSH_PKT)
 
 
-def _finish(answer: Response, output: Output) -> None:
+def _finish(answer: Response, reporter: Reporter) -> None:
     """Reads the node's report to its end, and shows its progress messages. Raises ``CommandError`` if the push was refused."""
 
     def show(_: int, said: bytes) -> None:
         for line in said.decode("utf-8", "replace").splitlines():
-            output.progress(f"  remote: {line.strip()}")
+            reporter.progress(f"  remote: {line.strip()}")
 
     if not read_report(answer.read, show):
         raise CommandError("outcome unknown: the node's report was cut short", Exit.UNKNOWN)

@@ -5,11 +5,12 @@ from collections.abc import Callable, Iterator, Mapping
 from functools import partial
 from pathlib import Path
 
+from node.client.errors import CommandError, Exit
+from node.client.progress import Reporter
 from node.client.push_report import PushFailed
 from node.client.repeats import Repeats
 from node.client.sending.push import push
 from node.client.writes import outcome_at
-from node.command.output import CommandError, Exit, Output
 from node.protocol.model.change import UPDATES_PER_REQUEST_MAX
 from node.protocol.model.names import TEMPORARY_PREFIXES
 
@@ -51,7 +52,7 @@ def written(
     name: str,
     refs: dict[str, str],
     pack: Path | None,
-    output: Output,
+    reporter: Reporter,
     *,
     old: Mapping[str, str] | None = None,
     missing_files: bool = False,
@@ -59,9 +60,9 @@ def written(
     """Writes one batch of refs, and yields after each committed change. If the nodes are too slow, it splits the batch in half.
 
     See ``push`` for the arguments."""
-    attempt = partial(push, url, name, refs, pack, output, old=old, missing_files=missing_files)
+    attempt = partial(push, url, name, refs, pack, reporter, old=old, missing_files=missing_files)
     repeats = Repeats()
-    while not _push(url, attempt, output, builds_on_earlier=pack is None or bool(old)):
+    while not _push(url, attempt, reporter, builds_on_earlier=pack is None or bool(old)):
         if len(refs) > SPLIT_MIN:
             break
         if not repeats.again(f"the push to {name} was aborted"):
@@ -69,17 +70,19 @@ def written(
     else:
         yield
         return
-    output.progress(f"no quorum in time for {len(refs)} refs; trying half of them")
+    reporter.progress(f"no quorum in time for {len(refs)} refs; trying half of them")
     names = list(refs)
     half = len(names) // 2
     for part, its_pack in ((names[:half], pack), (names[half:], None)):
-        yield from written(url, name, {ref: refs[ref] for ref in part}, its_pack, output, old=old, missing_files=missing_files)
+        yield from written(
+            url, name, {ref: refs[ref] for ref in part}, its_pack, reporter, old=old, missing_files=missing_files
+        )
 
 
-def _push(url: str, attempt: Callable[[], None], output: Output, *, builds_on_earlier: bool) -> bool:
+def _push(url: str, attempt: Callable[[], None], reporter: Reporter, *, builds_on_earlier: bool) -> bool:
     """Returns true if the push committed, and false if it certainly aborted and wrote nothing."""
     try:
-        _push_patiently(attempt, output, builds_on_earlier=builds_on_earlier)
+        _push_patiently(attempt, reporter, builds_on_earlier=builds_on_earlier)
     except CommandError as error:
         if error.code is Exit.UNAVAILABLE:
             return False
@@ -93,7 +96,7 @@ def _push(url: str, attempt: Callable[[], None], output: Output, *, builds_on_ea
     return True
 
 
-def _push_patiently(attempt: Callable[[], None], output: Output, *, builds_on_earlier: bool) -> None:
+def _push_patiently(attempt: Callable[[], None], reporter: Reporter, *, builds_on_earlier: bool) -> None:
     """Runs a push. It retries if a slow node has not yet stored the objects from an earlier push."""
     give_up_at = time.monotonic() + SETTLED_S
     while True:
@@ -102,5 +105,5 @@ def _push_patiently(attempt: Callable[[], None], output: Output, *, builds_on_ea
         except PushFailed as error:
             if not builds_on_earlier or not error.lacks_objects or time.monotonic() > give_up_at:
                 raise
-        output.progress("the node is still writing the last push; waiting")
+        reporter.progress("the node is still writing the last push; waiting")
         time.sleep(PAUSE_S)

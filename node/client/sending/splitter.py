@@ -11,8 +11,8 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import TypeVar
 
+from node.client.errors import CommandError
 from node.client.sending.local import LocalRepository
-from node.command.output import CommandError
 
 PIECE_BYTES_MAX = 512 * 1024**2
 """An interruption loses at most one piece, so pieces stay small even if the nodes would accept more."""

@@ -12,11 +12,13 @@ import typer
 from node.access.departure.effects import HEADINGS
 from node.answers.access import SettingChange, WhoAmI
 from node.answers.departures import DeparturePage, Effect
+from node.client.errors import CommandError, Exit
+from node.client.progress import Progress
 from node.client.records import Patch, applied, check_kind, made_by, owned_by, owner_name
 from node.client.rest import NodeSilent, get, linearizable_reads
 from node.client.writes import settled, write
 from node.command.options import Confirm, From, NodeUrl, Question, always_ask
-from node.command.output import CommandError, Exit, Output, Progress
+from node.command.output import Output
 from node.common.text.printable import printable
 
 OUTDATED_S = 10

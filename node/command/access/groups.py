@@ -10,9 +10,10 @@ from typing import Annotated, Literal
 import typer
 
 from node.answers.records import ShownRecord
+from node.client.errors import CommandError, Exit
 from node.client.records import change, check_kind, followed, owned_by, owner_name, records
 from node.command.options import NodeUrl
-from node.command.output import CommandError, Exit, Output, table
+from node.command.output import Output, table
 
 LIST_COMMAND = "gitquorum group list"
 NAMED_MAX = 20

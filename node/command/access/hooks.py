@@ -10,11 +10,12 @@ from node.access.hooks import hook_name
 from node.access.protect import full_pattern
 from node.answers.access import AccessChanged
 from node.answers.hooks import HookList, HookMade, HookShown, HookTested
+from node.client.errors import CommandError, Exit
+from node.client.repositories import parsed_name
 from node.client.rest import get, request
 from node.client.writes import settled, write
 from node.command.options import At, Confirm, NodeUrl, url_of
-from node.command.output import CommandError, Exit, Output, table
-from node.command.repo.repositories import parsed_name
+from node.command.output import Output, table
 
 LIST_COMMAND = "gitquorum hook list"
 TEST_S = 30.0

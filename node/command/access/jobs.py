@@ -6,9 +6,10 @@ from typing import Annotated
 import typer
 
 from node.answers.records import ShownJob, ShownRecord
+from node.client.errors import CommandError, Exit
 from node.client.records import Patch, change_record, record, repository_key
 from node.command.options import NodeUrl, RepoName
-from node.command.output import CommandError, Exit, Output, table
+from node.command.output import Output, table
 
 
 def job(

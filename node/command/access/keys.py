@@ -13,12 +13,13 @@ from node.access.protect import full_pattern
 from node.access.ssh_keys import fingerprint_of_line, public_key
 from node.answers.nodes import Pulse, TimeBounds
 from node.answers.records import ShownRecord
+from node.client.errors import CommandError, Exit
 from node.client.records import Patch, change, change_record, record
 from node.client.rest import get, refuse
 from node.command.access.last_use import described, last_uses
 from node.command.access.tokens import Holder, Refs, whose
 from node.command.options import Confirm, From, NodeUrl
-from node.command.output import CommandError, Exit, Output, table
+from node.command.output import Output, table
 from node.common.text.access_records import scope_of
 from node.common.text.files import decode, read_limited
 from node.protocol.model.names import NameRefused, check_token_name

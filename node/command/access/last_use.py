@@ -7,8 +7,9 @@ from typing import TypedDict
 from node.access.last_use import LastUse
 from node.answers.access import LastUsePage
 from node.answers.common import Day
+from node.client.errors import CommandError, Exit
 from node.client.rest import NodeSilent, get_pages
-from node.command.output import CommandError, Exit, Output
+from node.command.output import Output
 from node.protocol.queries import CREDENTIALS_MAX
 
 

@@ -7,9 +7,10 @@ import typer
 
 from node.access import links
 from node.answers.records import ShownRecord
+from node.client.errors import CommandError, Exit
 from node.client.records import Patch, change_record, owner_name, record
 from node.command.options import NodeUrl
-from node.command.output import CommandError, Exit, Output
+from node.command.output import Output
 from node.common.text.printable import printable
 
 Account = Annotated[str, typer.Argument(help="Name of the account.", metavar="NAME")]

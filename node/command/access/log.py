@@ -7,10 +7,10 @@ import typer
 
 from node.answers.access import AccessChange, AccessLog
 from node.client.records import owner_name
+from node.client.repositories import next_page
 from node.client.rest import get
 from node.command.options import NodeUrl
 from node.command.output import Output, table
-from node.command.repo.repositories import next_page
 from node.common.text.access_records import words
 
 

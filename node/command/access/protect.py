@@ -13,11 +13,12 @@ from node.access.reporters import why_unknown
 from node.answers.access import ProtectionRule, ProtectionRules
 from node.answers.records import ShownRecord, ShownRule
 from node.answers.repositories import Repository
+from node.client.errors import CommandError, Exit
 from node.client.records import Patch, change_record, owner_name, record, repository_key
+from node.client.repositories import path_of, repository_name
 from node.client.rest import NodeSilent, get
 from node.command.options import NodeUrl
-from node.command.output import CommandError, Exit, Output, table
-from node.command.repo.repositories import path_of, repository_name
+from node.command.output import Output, table
 from node.common.text.access_records import ANY_REPORTER
 
 Target = Annotated[str, typer.Argument(help="owner/name, or an owner for all of its repositories.", metavar="OWNER[/REPO]")]

@@ -9,10 +9,11 @@ import typer
 from rich.table import Table
 
 from node.answers.access import Quota
+from node.client.errors import CommandError, Exit
 from node.client.records import change, owner_name, records, repository_key
 from node.client.rest import get
 from node.command.options import NodeUrl
-from node.command.output import CommandError, Exit, Output, table
+from node.command.output import Output, table
 from node.common.text.sizes import size_text
 
 _SIZE = re.compile(r"(\d{1,16}(?:\.\d{1,3})?) ?(?:([kmgt])(i?)b|b)?", re.ASCII)

@@ -8,13 +8,14 @@ import typer
 
 from node.answers.common import Noted
 from node.answers.outcomes import Edited
+from node.client.errors import CommandError, Exit
 from node.client.records import applied, has_record, owner_name, repository_key, roles
+from node.client.repositories import path_of, repository_name
 from node.client.rest import NodeSilent
 from node.client.writes import settled, show_notes, write
 from node.command.options import At, NodeUrl, RepoName, url_of
-from node.command.output import CommandError, Exit, Output, table
+from node.command.output import Output, table
 from node.command.repo import outposts
-from node.command.repo.repositories import path_of, repository_name
 
 Who = Annotated[str, typer.Argument(help="An account or a group.", metavar="NAME")]
 Role = Annotated[Literal["read", "write", "admin", "none"], typer.Argument(help="none revokes access.")]

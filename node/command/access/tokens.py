@@ -16,6 +16,7 @@ from node.access.basis import basis_of
 from node.access.protect import full_pattern
 from node.answers.access import TokenMade, WhoAmI
 from node.answers.records import ShownToken
+from node.client.errors import CommandError, Exit
 from node.client.records import change, made_by, owner_name, portions, record, records, repository_key
 from node.client.rest import NodeSilent, authorization, linearizable_reads, request
 from node.client.writes import redone, settled, write
@@ -23,7 +24,7 @@ from node.command.access.last_use import described, last_uses
 from node.command.credential_store import CredentialStore
 from node.command.local.home import Home
 from node.command.options import At, Confirm, From, NodeUrl, Question, always_ask, url_of
-from node.command.output import CommandError, Exit, Output, table
+from node.command.output import Output, table
 from node.common.text.access_records import expiry_of, scope_of
 
 FIRST = "first"

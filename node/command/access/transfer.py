@@ -6,7 +6,7 @@ only those differences, so it does not overwrite concurrent changes to other set
 
 import json
 import secrets
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Iterator, Mapping
 from collections.abc import Set as AbstractSet
 from functools import partial
 from pathlib import Path
@@ -17,19 +17,20 @@ import typer
 from node.access.basis import with_bases
 from node.access.changes import changes_of
 from node.access.edit import edited, storable
-from node.access.hooks import PREFIX
 from node.access.parts import ID_BYTES, split, tags_of
-from node.access.records import CREDENTIAL_PREFIX, NAME_LISTS, RecordRefused, decode, encode
+from node.access.records import RecordRefused, decode
 from node.access.state import AccessState
 from node.answers.access import SettingChange, WhoAmI
 from node.answers.records import ShownRecord
-from node.client.records import Patch, applied, portions, records, renames_in
+from node.client.errors import CommandError, Exit
+from node.client.patches import as_migrated, as_stored, difference, possible_of, steps_of
+from node.client.records import Patch, applied, records, renames_in
+from node.client.renames import in_present_names, renames_missing_from
+from node.client.repositories import each_listed, present_name
 from node.client.rest import get, linearizable_reads
 from node.client.writes import show_notes
-from node.command.access.renames import in_present_names, renames_missing_from
 from node.command.options import Apply, NodeUrl
-from node.command.output import CommandError, Exit, Output, table
-from node.command.repo.repositories import each_listed, present_name
+from node.command.output import Output, table
 from node.common.text.access_records import shown_change
 from node.common.text.files import InvalidFile, read_json
 from node.protocol.levels import HIGHEST
@@ -37,15 +38,6 @@ from node.protocol.model.names import NameRefused
 
 FILE_BYTES_MAX = 1024**3
 VALUE_LENGTH_MAX = 60
-
-CLOSING = (
-    ("disabled", True),
-    ("archived", True),
-    *((flag, None) for flag in ("admin", "public", "internal", "writers_create")),
-)
-"""The (field, value) pairs that can only revoke access. Other removals, such as of a rule or an expiry, often widen access."""
-GIVING = ("tokens", "keys", "links", "jobs", "grants", "members")
-"""Removing a whole entry from one of these fields can revoke access, but never widen it."""
 
 
 def export(url: NodeUrl) -> None:
@@ -98,27 +90,6 @@ def import_(
     return patch
 
 
-def difference(before: Any, after: Any) -> dict[str, Any]:
-    """Returns the merge patch (RFC 7396) that turns ``before`` into ``after``."""
-    patch: dict[str, Any] = {name: None for name in before if name not in after}
-    for name, value in after.items():
-        old = before.get(name)
-        if isinstance(value, dict) and isinstance(old, dict):
-            if inner := difference(old, value):
-                patch[name] = inner
-        elif name not in before or old != value:
-            patch[name] = value
-    return patch
-
-
-def as_migrated(wanted: Mapping[str, ShownRecord], present: Mapping[str, ShownRecord]) -> dict[str, ShownRecord]:
-    """Treats a hook of an earlier release as equal to the record that the cluster's migration has made of it."""
-    return {
-        name: present[name] if {"owned": present.get(name, {}).get("owned"), **record} == present.get(name) else record
-        for name, record in wanted.items()
-    }
-
-
 def _check_same_names(file: Path, wanted: dict[str, ShownRecord], before: dict[str, ShownRecord]) -> None:
     """Refuses a file that has an account or a group under another name, because the import would remove that owner."""
     for old, new in renames_in(before).items():
@@ -143,60 +114,6 @@ def _living(everything: dict[str, ShownRecord]) -> dict[str, ShownRecord]:
     return {name: record for name, record in everything.items() if record.get("kind") != "removed"}
 
 
-def possible_of(
-    wanted: dict[str, ShownRecord], there: AbstractSet[str], removed: AbstractSet[str]
-) -> tuple[dict[str, ShownRecord], list[str]]:
-    """Returns the records to import, and the names to skip. Missing repositories and removed accounts or groups are skipped."""
-    left_out = [name for name in wanted if name in removed or ("/" in name and name not in there)]
-    return {name: _without(each, removed) for name, each in wanted.items() if name not in left_out}, left_out
-
-
-def _without(record: ShownRecord, removed: AbstractSet[str]) -> ShownRecord:
-    """Returns the record without its references to removed accounts and groups."""
-    result = record.copy()
-    for what in ("grants", "members"):
-        if what in result:
-            result[what] = {who: role for who, role in result[what].items() if who not in removed}
-    if "protect" in result:
-        result["protect"] = rules_naming(result["protect"], lambda who: who not in removed)
-    return result
-
-
-def rules_naming(rules: Mapping[str, Mapping[str, Any]], is_kept: Callable[[str], bool]) -> dict[str, Any]:
-    """Returns protection rules without the roles, accounts and groups that are not kept."""
-
-    def kept(names: list[str]) -> list[str]:
-        return [name for name in names if name.startswith(CREDENTIAL_PREFIX) or is_kept(name)]
-
-    return {
-        pattern: {field: kept(value) if field in NAME_LISTS else value for field, value in rule.items()}
-        for pattern, rule in rules.items()
-    }
-
-
-def steps_of(patch: Patch, before: dict[str, ShownRecord]) -> list[Patch]:
-    """Splits a patch into ordered requests. Revocations come first, and each account precedes the records that mention it."""
-    ordered = dict(sorted(patch.items(), key=lambda item: _order(*item)))
-    if len(steps := list(portions(ordered, before))) == 1:
-        return steps
-    first = {name: taken for name, each in patch.items() if name in before and (taken := _revocations(each or {}))}
-    # An owner's rules may name any account or group, so they come last.
-    last = {name: {"protect": each["protect"]} for name, each in patch.items() if "/" not in name and "protect" in (each or {})}
-    ordered |= {name: {field: value for field, value in patch[name].items() if field != "protect"} for name in last}
-    return [*portions(first, before), *portions(ordered, before), *portions(last, before)]
-
-
-def _revocations(patch: Patch) -> Patch:
-    """Returns the part of a record's patch that only revokes access."""
-    taken: Patch = {}
-    for name, value in patch.items():
-        if (name, value) in CLOSING or (name in GIVING and value is None):
-            taken[name] = value
-        elif name in GIVING and (gone := [label for label, entry in value.items() if entry is None]):
-            taken[name] = dict.fromkeys(gone)
-    return taken
-
-
 def _dry_run_steps(steps: list[Patch], before: dict[str, ShownRecord]) -> list[SettingChange]:
     """Tries the steps on a local copy, validating them as a node would, and returns their changes. This way a bad file cannot
     stop an import halfway."""
@@ -211,11 +128,6 @@ def _dry_run_steps(steps: list[Patch], before: dict[str, ShownRecord]) -> list[S
         except (RecordRefused, NameRefused) as error:
             raise CommandError(f"nothing was changed: {error}", Exit.USAGE) from error
     return changes
-
-
-def as_stored(found: dict[str, ShownRecord]) -> dict[str, ShownRecord]:
-    """Returns the records as a node would store them: validated, and without defaults. Raises ``RecordRefused``."""
-    return {name: json.loads(encode(decode(name, json.dumps(each).encode()))) for name, each in found.items()}
 
 
 def _read(file: Path) -> dict[str, ShownRecord]:
@@ -258,9 +170,3 @@ def _short(value: Any) -> str:
         value = {"may": "write"} | {field: each for field, each in value.items() if field != "sha256"}
     text = value if isinstance(value, str) else json.dumps(value)
     return text if len(text) <= VALUE_LENGTH_MAX or not isinstance(value, str) else f"{text[:VALUE_LENGTH_MAX]}…"
-
-
-def _order(name: str, patch: Any) -> int:
-    if patch is None:
-        return 3
-    return 2 if "/" in name or name.startswith(PREFIX) else 1 if "members" in patch else 0

@@ -7,11 +7,12 @@ from typing import Annotated, TypedDict
 
 import typer
 
+from node.client.errors import CommandError
 from node.client.records import change, owned_by, owner_name, records, renames_in
 from node.client.rest import NodeSilent
 from node.command.access import tokens
 from node.command.options import NodeUrl
-from node.command.output import CommandError, Output, table
+from node.command.output import Output, table
 
 LIST_COMMAND = "gitquorum user list"
 

@@ -23,6 +23,7 @@ from node.catalog.nodes import NodeList
 from node.catalog.repositories import Event
 from node.client.disk_lists import ReadBlobs
 from node.client.disk_map import disk_set
+from node.client.errors import CommandError, Exit
 from node.client.records import owner_name, repository_key
 from node.command.audit.cluster import elsewhere, list_blobs, owner_names, selection, settings_changed
 from node.command.audit.proof import Checked, Proofs, gaps
@@ -30,7 +31,7 @@ from node.command.audit.rights import Rights
 from node.command.audit.writers import Csv, Json, Line, Text, Writer
 from node.command.local.home import ClusterNode, Home
 from node.command.options import OwnedHome
-from node.command.output import CommandError, Exit, Output
+from node.command.output import Output
 from node.command.recovery.journals import copied
 from node.common.platform.encryption import encrypted
 from node.common.text.access_records import words

@@ -10,9 +10,9 @@ from dataclasses import dataclass
 from urllib.parse import urlsplit
 
 from node.answers.members import ListedNode, ListedNodes
+from node.client.errors import CommandError
 from node.client.rest import NodeSilent, get
 from node.command.cluster.nodes import PATH
-from node.command.output import CommandError
 from node.common.platform.installation import helm_release
 
 ENOUGH = 3

@@ -8,6 +8,7 @@ from urllib.parse import quote
 import typer
 
 from node.answers.members import NodeInvitation
+from node.client.errors import CommandError, Exit
 from node.command.cluster.availability import Availability
 from node.command.cluster.nodes import PATH, call
 from node.command.doctor.check import shown_losses
@@ -15,7 +16,7 @@ from node.command.doctor.recovery import rejoin_losses
 from node.command.local.home import ClusterNode, Home
 from node.command.local.replace import replace_local
 from node.command.options import Confirm
-from node.command.output import CommandError, Exit, Output
+from node.command.output import Output
 
 
 def replace_nodes(

@@ -16,15 +16,15 @@ from typing import Any
 
 from node.answers.access import WhoAmI
 from node.client import git, trust
+from node.client.errors import CommandError, Exit
+from node.client.git import settings_environment
+from node.client.repositories import SELFCHECK_REPOSITORY, clone_url
 from node.client.rest import NodeSilent, authorization, get, refuse, request
 from node.command.cluster.waiting import why_not_ready
-from node.command.local.git_credentials import environment
 from node.command.local.home import ClusterNode, Home
 from node.command.options import WholeCluster
-from node.command.output import CommandError, Exit, Output
-from node.command.repo.repositories import clone_url
+from node.command.output import Output
 
-REPOSITORY = "gitquorum/selfcheck"
 GIT_TIMEOUT_S = 30.0
 
 
@@ -44,7 +44,7 @@ def selfcheck(home: Home, output: Output) -> dict[str, Any]:
         raise CommandError("no node is ready to write; see: gitquorum status", Exit.UNAVAILABLE)
     through, other = ready[0], ready[-1]
     account = get(through.url, "/whoami").body_as(WhoAmI).get("account")
-    repository = f"{account}/gitquorum-selfcheck" if account else REPOSITORY  # only an operator may write to REPOSITORY
+    repository = f"{account}/gitquorum-selfcheck" if account else SELFCHECK_REPOSITORY  # only an operator may write there
     _ensure_repository(through, repository)
     with tempfile.TemporaryDirectory(prefix="gitquorum-selfcheck-") as folder:
         seen = _push_and_clone(Path(folder), repository, through, other)
@@ -111,7 +111,7 @@ def run_git(
         *arguments,
         options=("-c", "init.defaultBranch=main", "-c", "gc.auto=0"),
         folder=folder,
-        environment={**git_environment(folder), **environment(given, {}), **({"GIT_DIR": "."} if bare else {})},
+        environment={**git_environment(folder), **settings_environment(given, {}), **({"GIT_DIR": "."} if bare else {})},
         timeout_s=GIT_TIMEOUT_S,
     )
     if done.returncode != 0:

@@ -6,9 +6,10 @@ from typing import Annotated
 import typer
 
 from node.answers.nodes import Ssh
+from node.client.errors import CommandError, Exit
 from node.client.rest import NodeSilent, at_once, get
 from node.command.options import At, From, cluster_of, url_of
-from node.command.output import CommandError, Exit, Output
+from node.command.output import Output
 
 
 def _urls(context: typer.Context, node: At) -> list[str]:

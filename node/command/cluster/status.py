@@ -15,16 +15,18 @@ from rich.text import Text
 from node.answers.nodes import Health
 from node.answers.outposts import OutpostInfo
 from node.answers.repositories import Listed, Replicas, ReplicaState
+from node.client.errors import CommandError, Exit
 from node.client.rest import NodeSilent, at_once, get
+from node.client.wording import counted
 from node.command.cluster.copies import Copies, copies_at
 from node.command.cluster.upgrade import summarize
 from node.command.local import brokers, link, processes
 from node.command.local.home import Cluster, ClusterNode, Home
 from node.command.options import PartialCluster
-from node.command.output import CommandError, Exit, Output, table
+from node.command.output import Output, table
 from node.command.remote.cluster import RemoteHome
 from node.command.repo import outposts
-from node.command.repo.repositories import counted, list_repos
+from node.command.repo.repositories import list_repos
 
 REQUEST_TIMEOUT_S = 3.0
 REPOSITORIES_MAX = 50

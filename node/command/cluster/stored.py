@@ -8,9 +8,9 @@ from urllib.parse import urlencode
 
 import msgspec
 
+from node.client.errors import CommandError, Exit
+from node.client.repositories import repository_name
 from node.client.rest import get
-from node.command.output import CommandError, Exit
-from node.command.repo.repositories import repository_name
 from node.recovery.reports import Stored, StoredPage
 
 TIMEOUT_S = 120.0

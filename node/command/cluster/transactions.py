@@ -3,9 +3,8 @@
 Any node can answer, because it queries the others.
 """
 
-import re
 from typing import Annotated, Any
-from urllib.parse import parse_qsl, quote, urlencode
+from urllib.parse import quote, urlencode
 
 import typer
 from rich.console import Group
@@ -13,9 +12,11 @@ from rich.table import Table
 from rich.text import Text
 
 from node.answers.history import TransactionState
+from node.client.errors import CommandError, Exit
 from node.client.rest import get
+from node.client.transactions import address_parts
 from node.command.options import NodeUrl
-from node.command.output import CommandError, Exit, Output, facts, table
+from node.command.output import Output, facts, table
 from node.common import timeline
 from node.protocol.model.names import BadIdentifier, check_txn_id
 
@@ -36,7 +37,7 @@ def show(
 ) -> TransactionState:
     """Show the outcome of a transaction, its votes, its timing, and the node that settled it."""
     # Extract only the id, repository and base. The node in the URL may be gone, so never send a token to that address.
-    txn, repo, base = _parts(transaction, repo, base) if "/transactions/" in transaction else (transaction, repo, base)
+    txn, repo, base = address_parts(transaction, repo, base) if "/transactions/" in transaction else (transaction, repo, base)
     try:
         check_txn_id(txn)
     except BadIdentifier as error:
@@ -49,22 +50,6 @@ def show(
     body = get(url, f"/transactions/{quote(txn, safe='')}{query}").require(f"transaction {txn}", TransactionState)
     output.result(body, None if output.as_json else _human(body))
     return body
-
-
-def command_for(address: str) -> str:
-    """Returns the command that queries this transaction URL."""
-    txn, repo, base = _parts(address, None, None)
-    return f"gitquorum tx show {txn}" + (f" --repo {repo} --base {base}" if repo else "")
-
-
-def _parts(address: str, repo: str | None, base: int | None) -> tuple[str, str | None, int | None]:
-    path, _, query = address.partition("?")
-    named = dict(parse_qsl(query))
-    if "repo" in named and base is None and not re.fullmatch("[0-9]{1,16}", named.get("base", "")):
-        raise CommandError(
-            "the URL has no base parameter; put the URL in quotes, so that the shell does not cut it at the &", Exit.USAGE
-        )
-    return path.rpartition("/")[2], repo or named.get("repo"), int(named["base"]) if base is None and "repo" in named else base
 
 
 def _human(body: TransactionState) -> Group:

@@ -8,9 +8,10 @@ from rich.console import Group
 
 from node.answers.members import UpgradeStatus
 from node.answers.nodes import Health
+from node.client.errors import CommandError, Exit
 from node.client.rest import NodeSilent, get, refuse, request
 from node.command.options import At, Confirm, From, home_of, url_of
-from node.command.output import CommandError, Exit, Output, table
+from node.command.output import Output, table
 from node.protocol.levels import HIGHEST, LOWEST
 
 PATH = "/-/upgrade"

@@ -3,10 +3,11 @@
 import time
 from collections.abc import Callable
 
+from node.client.errors import CommandError, Exit
 from node.client.rest import NodeSilent, get
 from node.command.local import processes
 from node.command.local.home import ClusterNode
-from node.command.output import CommandError, Exit, Output
+from node.command.output import Output
 
 POLL_S = 0.1
 NEWS_TIMEOUT_S = 30.0

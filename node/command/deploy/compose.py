@@ -32,19 +32,21 @@ from typing import Any, Literal
 from urllib.parse import quote
 
 from broker.topology import VHOST, definitions
+from node.client.errors import CommandError, Exit
 from node.command.deploy.env_file import append_env, assignment, read_env
 from node.command.local import shared_keys
 from node.command.local.brokers import passwords
-from node.command.local.home import SSH_ABOVE, BrokerChoice, Cluster, Home, write_private_text
+from node.command.local.home import SSH_ABOVE, BrokerChoice, Cluster, Home
 from node.command.local.init import NEW_CLUSTER, check_name, toml_string
 from node.command.local.migration import missing_in_compose
 from node.command.observability import containers as watchers
 from node.command.observability.receiver import Receiver
-from node.command.output import CommandError, Exit, Output
+from node.command.output import Output
 from node.common.text.files import read_toml
 from node.config import Config
 from node.crypto.keys import KeyRefused, public_text, read_private, write_private
 from node.protocol.model.ids import NodeId
+from node.storage.files import write_private_text
 
 FOLDER = ".gitquorum-compose"
 NODES = 3

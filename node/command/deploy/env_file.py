@@ -14,7 +14,7 @@ from collections import ChainMap
 from collections.abc import Mapping
 from pathlib import Path
 
-from node.command.output import CommandError
+from node.client.errors import CommandError
 from node.common.text.files import read_limited
 
 _BLANK = r"[\t\v\f\r \x85\xa0]"

@@ -18,13 +18,14 @@ from urllib.parse import urlsplit
 
 from pydantic import BaseModel, ConfigDict, Field, ValidationError
 
+from node.client.errors import CommandError, Exit
 from node.command.local import authority, shared_keys
-from node.command.local.home import write_private_text
 from node.command.local.init import check_name
-from node.command.output import CommandError, Exit, Output
+from node.command.output import Output
 from node.common.text.files import read_text
 from node.config import Member
 from node.crypto.keys import public_text, read_private, write_private
+from node.storage.files import write_private_text
 
 PODS_MAX = 30
 _TARGET = re.compile(r"([a-z0-9](?:[a-z0-9-]{0,61}[a-z0-9])?)/([a-z](?:[a-z0-9-]{0,26}[a-z0-9])?)")

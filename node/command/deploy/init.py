@@ -7,6 +7,7 @@ from typing import Annotated, Any
 
 import typer
 
+from node.client.errors import CommandError, Exit
 from node.command.deploy.compose import ComposeOptions, init_compose
 from node.command.deploy.helm import init_helm
 from node.command.deploy.machines import init_machines
@@ -17,7 +18,7 @@ from node.command.machine_node import BesideService, MachineNode, as_owner_of
 from node.command.observability.programs import init_observability
 from node.command.observability.receiver import Receiver, receiver_of
 from node.command.options import Access, Confirm, From
-from node.command.output import CommandError, Exit, Output
+from node.command.output import Output
 
 
 @dataclass(frozen=True, slots=True)

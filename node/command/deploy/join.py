@@ -20,19 +20,20 @@ import typer
 
 from broker.topology import definitions_of_new
 from node.answers.members import NodeWelcome
-from node.client import rest as client
+from node.client import rest
+from node.client.errors import CommandError, Exit
 from node.command.deploy.machines import PROGRAM, UNIT, UNIT_FILE, listen_host, make_node_folder, start_commands
 from node.command.local import authority, processes
-from node.command.local.home import ClusterNode, write_private_text
+from node.command.local.home import ClusterNode
 from node.command.local.init import settings_toml
-from node.command.output import CommandError, Exit, Output
+from node.command.output import Output
 from node.common.platform.installation import NODE_FOLDER
 from node.common.text.files import read_first_line, read_toml
 from node.crypto.invitations import InvitationText, JoinRequest, Welcome
 from node.crypto.keys import KeyRefused, public_text, read_private, write_private
 from node.membership.welcome import OWN_USER, shares_host
 from node.protocol.levels import HIGHEST
-from node.storage.files import fsync
+from node.storage.files import fsync, write_private_text
 
 TIMEOUT_S = 30.0
 
@@ -140,9 +141,9 @@ def configure(place: ClusterNode, url: str, shared: dict[str, Any], output: Outp
 def _post(url: str, request: JoinRequest) -> bytes:
     """Sends the request without verifying the certificate. The request has no secret, and the answer is signed and sealed."""
     try:
-        answer = client.request(url, "POST", "/-/join", body=msgspec.to_builtins(request), timeout_s=TIMEOUT_S, verify=False)
+        answer = rest.request(url, "POST", "/-/join", body=msgspec.to_builtins(request), timeout_s=TIMEOUT_S, verify=False)
         return b64decode(answer.require("cannot join", NodeWelcome)["sealed"])
-    except client.NodeSilent as error:
+    except rest.NodeSilent as error:
         raise CommandError(f"{error}; it is safe to run this command again", Exit.UNAVAILABLE) from error
     except (KeyError, TypeError, ValueError) as error:
         raise CommandError(f"no gitquorum node answers at {url}", Exit.UNAVAILABLE) from error

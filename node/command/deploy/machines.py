@@ -22,14 +22,15 @@ from pathlib import Path
 from typing import Any
 from urllib.parse import urlsplit
 
+from node.client.errors import CommandError, Exit
 from node.command.local import authority, shared_keys
-from node.command.local.home import write_private_text
 from node.command.local.init import NEW_CLUSTER, NODES_MAX, check_name, toml_string
-from node.command.output import CommandError, Exit, Output
+from node.command.output import Output
 from node.common.platform.installation import NODE_FOLDER
 from node.common.platform.listeners import ALL, ALL_IPV4
 from node.config import Member
 from node.crypto.keys import write_private
+from node.storage.files import write_private_text
 
 PROGRAM = "/opt/gitquorum/bin/gitquorum"
 UNIT_FILE = "gitquorum.service"

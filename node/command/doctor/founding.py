@@ -6,10 +6,10 @@ from dataclasses import replace
 from datetime import datetime
 
 from node.answers.nodes import Health
+from node.client.wording import counted
 from node.command.doctor.check import Check, Statuses
 from node.command.local.home import Cluster, ClusterNode
 from node.command.local.reset import data_dir_of
-from node.command.repo.repositories import counted
 from node.common.platform.operator_files import RESCUED, unsaved
 from node.protocol.model.reasons import Reason, received
 from node.storage.reset import former_data

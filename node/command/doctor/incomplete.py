@@ -7,10 +7,11 @@ from itertools import islice
 from math import inf
 
 from node.answers.repositories import Repository
+from node.client.errors import CommandError
+from node.client.repositories import each_listed, path_of, repository_name
 from node.client.rest import NodeSilent, at_once, get
 from node.command.doctor.check import Check, Statuses
-from node.command.output import CommandError
-from node.command.repo.repositories import LIST_MAX, each_listed, path_of, repository_name
+from node.command.repo.repositories import LIST_MAX
 
 SEARCH_S, REQUEST_S = 5.0, 2.0
 """The time limits for checking all repositories, and for a single request."""

@@ -6,9 +6,9 @@ from itertools import islice
 
 from node.answers.departures import Leftover, LeftoverPage
 from node.answers.names import RenamePage
+from node.client.errors import CommandError
 from node.client.rest import NodeSilent, get_pages
 from node.command.doctor.check import Check, Statuses
-from node.command.output import CommandError
 
 PAGES_MAX = 10
 NAMES_SHOWN, EFFECTS_SHOWN = 20, 3

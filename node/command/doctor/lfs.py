@@ -5,12 +5,14 @@ from contextlib import closing, suppress
 from functools import partial
 
 from node.answers.repositories import MissingFilePage
+from node.client.errors import CommandError
+from node.client.repositories import path_of, repository_name
 from node.client.rest import Connection, NodeSilent, at_once, get
+from node.client.wording import counted
 from node.command.doctor.check import Check, Statuses, by_answer
 from node.command.local.home import Cluster, Home
-from node.command.output import CommandError
 from node.command.remote.cluster import RemoteHome
-from node.command.repo.repositories import LIST_MAX, UPLOAD_ADVICE, counted, list_repos, path_of, repository_name
+from node.command.repo.repositories import LIST_MAX, UPLOAD_ADVICE, list_repos
 from node.config import Config
 
 SEARCH_S, REQUEST_S = 3.0, 3.0

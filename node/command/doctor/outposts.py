@@ -9,12 +9,12 @@ from functools import partial
 from shlex import quote
 
 from node.answers.outposts import OutpostInfo
+from node.client.errors import CommandError
 from node.client.rest import NodeSilent, at_once
+from node.client.wording import counted
 from node.command.doctor.check import Check, Statuses
 from node.command.local.home import ClusterNode
-from node.command.output import CommandError
 from node.command.repo.outposts import listed
-from node.command.repo.repositories import counted
 from node.protocol.model.reasons import Reason, received
 
 FAILING_S = 60.0

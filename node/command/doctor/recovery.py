@@ -17,15 +17,16 @@ from node.access.records import ACCESS_REPOSITORY
 from node.catalog.node_edits import ACTIVE_MIN
 from node.catalog.references import reference
 from node.client.copies import copies
+from node.client.errors import CommandError
 from node.client.records import record
+from node.client.repositories import each_listed
 from node.client.rest import NodeSilent
+from node.client.wording import counted
 from node.command.cluster.availability import Availability, some
 from node.command.doctor.check import Check, Loss
 from node.command.doctor.symptoms import Symptom
 from node.command.local.folders import is_lost
 from node.command.local.home import ClusterNode
-from node.command.output import CommandError
-from node.command.repo.repositories import counted, each_listed
 from node.protocol.model.quorum import blocking
 from node.recovery.reports import Stored
 from node.service.repositories.snapshot_reports import Copy

@@ -2,9 +2,9 @@
 
 from shlex import quote
 
+from node.client.errors import CommandError
 from node.command.doctor.check import Check
 from node.command.local.home import Home
-from node.command.output import CommandError
 from node.command.rotation.holders import survey
 from node.command.rotation.progress import TITLES, KeyState
 from node.crypto.shared_keys import KINDS

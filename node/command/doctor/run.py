@@ -11,6 +11,7 @@ from typing import Annotated
 import typer
 from rich.console import Group
 
+from node.client.errors import CommandError, Exit
 from node.client.rest import NodeSilent
 from node.command.cluster.availability import Availability
 from node.command.cluster.status import node_statuses
@@ -41,7 +42,7 @@ from node.command.local.home import FOLDER, Cluster, ClusterNode, Home, NoCluste
 from node.command.local.init import PORT
 from node.command.observability import containers
 from node.command.options import At, From, cluster_of, home_of
-from node.command.output import CommandError, Exit, Output, table
+from node.command.output import Output, table
 from node.command.remote.cluster import RemoteHome
 from node.common.text.printable import printable
 

@@ -3,10 +3,11 @@
 from contextlib import suppress
 
 from node.answers.hooks import HookShown
+from node.client.errors import CommandError
 from node.client.rest import NodeSilent
+from node.client.wording import some
 from node.command.access.hooks import covered, listed
 from node.command.doctor.check import Check, Statuses, by_answer, grouped
-from node.command.output import CommandError, some
 from node.common.text.files import decode
 from node.config import Config
 from node.crypto.hook_keys import fingerprint

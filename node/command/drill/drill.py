@@ -25,6 +25,7 @@ import typer
 from rich.console import Group
 
 from node.answers.nodes import Health
+from node.client.errors import CommandError, Exit
 from node.client.rest import NodeSilent, get, request
 from node.command.drill.interrupts import Interrupts
 from node.command.drill.proof import prove
@@ -33,7 +34,7 @@ from node.command.drill.round import DrillLimits, Round, all_equal, run_round
 from node.command.drill.targets import KINDS, Fault, Kill, Partition, Pause, Target, token_of, why_not
 from node.command.local.home import Home
 from node.command.options import Question, always_ask
-from node.command.output import CommandError, Exit, Output, table
+from node.command.output import Output, table
 
 OWNER = "gitquorum-drill"
 WELL_TIMEOUT_S = 60.0

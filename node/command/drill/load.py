@@ -8,8 +8,8 @@ import threading
 import time
 from collections.abc import Callable, Sequence
 
+from node.client.errors import CommandError
 from node.command.drill.push import ZERO, Client, Fate, Pushed, commit
-from node.command.output import CommandError
 
 STOP_TIMEOUT_S = 30.0
 RETRY_PAUSE_S = 0.1

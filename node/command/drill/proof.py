@@ -12,13 +12,13 @@ from pathlib import Path
 from typing import Any
 
 from node.answers.repositories import Repository
+from node.client.errors import CommandError
+from node.client.repositories import clone_url
 from node.client.rest import LOCAL, get
 from node.command.cluster.selfcheck import run_git
 from node.command.drill.doubts import NodeHistory
 from node.command.drill.push import Fate, Pushed
 from node.command.drill.targets import Target
-from node.command.output import CommandError
-from node.command.repo.repositories import clone_url
 
 
 def prove(targets: Sequence[Target], repository: str, pushed: Iterable[Pushed]) -> dict[str, Any]:

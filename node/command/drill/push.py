@@ -16,9 +16,9 @@ from dulwich.objects import Blob, Commit, Tree
 from dulwich.pack import write_pack_objects
 
 from api.git.pkt import FLUSH_PKT, pkt
+from node.client.errors import Exit
 from node.client.push_report import FATAL, REMARKS, PushFailed, read_report, transaction_in
 from node.client.rest import Connection, NodeSilent, authorization
-from node.command.output import Exit
 
 ZERO = "0" * 40
 CAPABILITIES = "report-status side-band-64k object-format=sha1 agent=gitquorum-drill"

@@ -12,13 +12,13 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from node.answers.repositories import Replicas, ReplicaState, Repository
+from node.client.errors import CommandError
 from node.client.rest import NodeSilent, get
 from node.command.drill.doubts import Doubts, PushInDoubt
 from node.command.drill.load import Lane
 from node.command.drill.push import Client, Fate, Pushed
 from node.command.drill.targets import Fault, Target
 from node.command.local.sockets import wait_for
-from node.command.output import CommandError
 
 BEFORE_S = 1.0
 AFTER_S = 1.0

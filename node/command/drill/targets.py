@@ -14,11 +14,12 @@ from typing import Protocol
 
 import psutil
 
+from node.client.errors import CommandError, Exit
 from node.client.rest import NodeSilent, request
 from node.command.local import processes
 from node.command.local.faults import kill_node, start_node
 from node.command.local.home import ClusterNode, Home
-from node.command.output import CommandError, Exit, Output
+from node.command.output import Output
 from node.common.text.files import read_toml
 
 KINDS = ("kill", "pause", "partition")

@@ -14,9 +14,9 @@ from urllib.parse import urlsplit
 from cryptography import x509
 from cryptography.hazmat.primitives.serialization import Encoding
 
-from node.command.local.home import write_private_text
+from node.client.errors import CommandError
 from node.command.options import OwnedHome
-from node.command.output import CommandError, Output
+from node.command.output import Output
 from node.common.platform.installation import helm_release
 from node.config import Config
 from node.crypto import authority
@@ -24,6 +24,7 @@ from node.crypto.authority import Authority, read_authorities, read_certificates
 from node.crypto.key_files import locked
 from node.crypto.keys import KeyRefused
 from node.crypto.validity import Validity, helm_remedy
+from node.storage.files import write_private_text
 
 CA, CA_KEY, CERTIFICATE, KEY = authority.CA, authority.CA_KEY, "cert.pem", "tls.pem"
 

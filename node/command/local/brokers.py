@@ -21,14 +21,16 @@ from typing import Any, Protocol
 from urllib.parse import quote, urlsplit
 
 from node.answers import nodes as answers
+from node.client.errors import CommandError, Exit
 from node.client.rest import NodeSilent, at_once, get
 from node.command.local import docker, regions, sockets
-from node.command.local.home import BrokerChoice, Cluster, ClusterNode, Home, write_private_text
+from node.command.local.home import BrokerChoice, Cluster, ClusterNode, Home
 from node.command.local.rabbitmq import PrivateRabbitmq, RabbitmqRefused, server_script
-from node.command.output import CommandError, Exit, Output
+from node.command.output import Output
 from node.common.text.files import read_json
 from node.common.text.hosts import url_host
 from node.protocol.model.ids import NodeId
+from node.storage.files import write_private_text
 
 _WAITING = {
     "local": "starting rabbitmq-server privately …",

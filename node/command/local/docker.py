@@ -15,8 +15,8 @@ from io import BytesIO
 from pathlib import Path
 from typing import Any
 
+from node.client.errors import CommandError
 from node.command.local.sockets import speaks_amqp, wait_for
-from node.command.output import CommandError
 
 IMAGE = "rabbitmq:4-management"
 COMMAND_TIMEOUT_S = 60

@@ -11,14 +11,15 @@ from typing import Annotated, Any
 import typer
 
 from node.access.records import ACCESS_REPOSITORY
+from node.client.errors import CommandError, Exit
+from node.client.wording import counted
 from node.command.local import brokers, link, processes
 from node.command.local.home import Cluster, Home
 from node.command.machine_node import BesideService
 from node.command.observability import programs
 from node.command.options import Confirm
-from node.command.output import CommandError, Exit, Output
+from node.command.output import Output
 from node.command.previews import DryRun, show_dry_run
-from node.command.repo.repositories import counted
 from node.command.setup import service
 from node.storage.reset import former_data
 

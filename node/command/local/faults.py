@@ -8,13 +8,14 @@ the nodes know.
 from collections.abc import Mapping
 from typing import Any
 
+from node.client.errors import CommandError, Exit
 from node.command.cluster.availability import Availability
 from node.command.cluster.waiting import wait_serving
 from node.command.local import brokers, processes
 from node.command.local.home import Cluster, Home
 from node.command.local.up import check_ports
 from node.command.options import NodeName
-from node.command.output import CommandError, Exit, Output
+from node.command.output import Output
 
 
 def kill(home: Home, node: NodeName, output: Output) -> None:

@@ -12,8 +12,8 @@ from collections.abc import Mapping
 from urllib.parse import urlsplit
 
 from node.client import git
+from node.client.errors import CommandError
 from node.command.local.home import Cluster, Home
-from node.command.output import CommandError
 
 
 def settings(home: Home) -> list[tuple[str, str]]:
@@ -23,21 +23,6 @@ def settings(home: Home) -> list[tuple[str, str]]:
         return []
     store = f"store --file={shlex.quote(str(home.credentials))}"
     return [(f"credential.{node.url}.helper", value) for node in cluster.nodes for value in ("", store)]
-
-
-def environment(given: list[tuple[str, str]], environ: Mapping[str, str]) -> dict[str, str]:
-    """Returns environment variables that append these git settings to those in ``environ``. The operation is idempotent."""
-    count = environ.get("GIT_CONFIG_COUNT", "")
-    there = [
-        (environ.get(f"GIT_CONFIG_KEY_{number}", ""), environ.get(f"GIT_CONFIG_VALUE_{number}", ""))
-        for number in range(int(count) if count.isdecimal() else 0)
-    ]
-    names = {name for name, _ in given}
-    pairs = [pair for pair in there if pair[0] not in names] + given
-    variables = {"GIT_CONFIG_COUNT": str(len(pairs))}
-    for number, (name, value) in enumerate(pairs):
-        variables |= {f"GIT_CONFIG_KEY_{number}": name, f"GIT_CONFIG_VALUE_{number}": value}
-    return variables
 
 
 def store(home: Home, cluster: Cluster, secret: str) -> None:

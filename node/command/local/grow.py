@@ -14,13 +14,15 @@ from functools import partial
 from typing import Any
 
 from node.answers.members import ListedNode
+from node.client.errors import CommandError, Exit
 from node.command.cluster import nodes
 from node.command.local import brokers, git_credentials, processes, regions, shared_keys
-from node.command.local.home import METRICS_ABOVE, SSH_ABOVE, Cluster, ClusterNode, Home, write_private_text
+from node.command.local.home import METRICS_ABOVE, SSH_ABOVE, Cluster, ClusterNode, Home
 from node.command.local.init import NODES_MAX, make_files, port_offset, settings_toml
 from node.command.observability.programs import prometheus_text
-from node.command.output import CommandError, Exit, Output
+from node.command.output import Output
 from node.common.text.files import read_toml
+from node.storage.files import write_private_text
 from node.storage.node_list import load_nodes
 
 STOP_S = 30.0

@@ -35,11 +35,12 @@ from pathlib import Path
 from typing import Any
 from urllib.parse import urlsplit
 
+from node.client.errors import CommandError, Exit
 from node.client.urls import node_url
-from node.command.output import CommandError, Exit
 from node.common.platform.installation import Installation, installation_of, local
 from node.common.text.files import InvalidFile, read_json, read_toml
 from node.common.text.hosts import url_host
+from node.storage.files import write_private_text
 
 FOLDER = ".gitquorum"
 LOCK_WAIT_S = 120.0
@@ -355,14 +356,3 @@ def _try_lock(descriptor: int) -> bool:
     except BlockingIOError:
         return False
     return True
-
-
-def write_private_text(path: Path, text: str | bytes, mode: int = 0o600) -> None:
-    """Replaces ``path`` atomically. By default, only the owner can read the file."""
-    fresh = path.with_name(path.name + ".new")
-    with os.fdopen(os.open(fresh, os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_NOFOLLOW, 0o600), "wb") as file:
-        file.write(text.encode() if isinstance(text, str) else text)
-        file.flush()
-        os.fchmod(file.fileno(), mode)
-        os.fsync(file.fileno())
-    fresh.replace(path)

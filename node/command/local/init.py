@@ -12,12 +12,13 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
+from node.client.errors import CommandError, Exit
 from node.command.local import shared_keys
-from node.command.local.home import METRICS_ABOVE, SSH_ABOVE, BrokerChoice, Cluster, ClusterNode, Home, write_private_text
+from node.command.local.home import METRICS_ABOVE, SSH_ABOVE, BrokerChoice, Cluster, ClusterNode, Home
 from node.command.local.regions import ACCESS_MAX_AGE_S, url_from
-from node.command.output import CommandError, Exit
 from node.common.text.files import read_text, read_toml
 from node.crypto.keys import write_private
+from node.storage.files import write_private_text
 
 NODES_MAX = 30
 """The most nodes that ``up`` or ``init`` creates. In a local cluster, each node is a process on this machine."""

@@ -17,12 +17,13 @@ from msgspec.structs import replace
 from rich.console import Group
 from rich.filesize import decimal
 
+from node.client.errors import CommandError, Exit
 from node.command.local import processes, regions
 from node.command.local.home import Cluster, Home
 from node.command.local.link_files import LinkFiles, LinkSettings, Route, direction_name
 from node.command.local.sockets import wait_for
 from node.command.options import From
-from node.command.output import CommandError, Exit, Output, table
+from node.command.output import Output, table
 
 APPLY_TIMEOUT_S = 30.0
 STOP_TIMEOUT_S = 5.0

@@ -4,7 +4,8 @@ from pathlib import Path
 
 import msgspec
 
-from node.command.local.home import ClusterNode, write_private_text
+from node.command.local.home import ClusterNode
+from node.storage.files import write_private_text
 
 
 class Route(msgspec.Struct, frozen=True):

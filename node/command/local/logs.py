@@ -17,9 +17,9 @@ from typing import IO, Annotated, Any
 
 import typer
 
+from node.client.errors import CommandError, Exit
 from node.command.local.home import ClusterNode, Home
 from node.command.local.link_files import LinkFiles
-from node.command.output import CommandError, Exit
 from node.common.text.printable import printable
 
 LINES = 100

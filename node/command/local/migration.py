@@ -3,9 +3,10 @@
 from pydantic import ValidationError
 
 from node.access.records import ACCESS_REPOSITORY
+from node.client.errors import CommandError
 from node.command.local import processes
 from node.command.local.home import Cluster
-from node.command.output import CommandError, Output
+from node.command.output import Output
 from node.common.text.files import read_toml
 from node.config import plain
 from node.ports.errors import JournalRefused

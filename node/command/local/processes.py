@@ -19,9 +19,10 @@ from pathlib import Path
 
 import psutil
 
-from node.command.local.home import ClusterNode, write_private_text
+from node.client.errors import CommandError
+from node.command.local.home import ClusterNode
 from node.command.local.sockets import wait_for
-from node.command.output import CommandError
+from node.storage.files import write_private_text
 
 START_TIME_TOLERANCE_S = 2.0
 """The kernel reports start times relative to boot. They are converted with the wall clock, which may have been adjusted."""

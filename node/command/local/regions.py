@@ -7,8 +7,8 @@ there. So the link needs no extra ports, and the address identifies the source r
 import re
 
 from node.catalog.node_edits import REGION_PATTERN
+from node.client.errors import CommandError, Exit
 from node.command.local.home import SSH_ABOVE, Cluster, ClusterNode
-from node.command.output import CommandError, Exit
 
 HOME_NODES, OTHER_NODES = 3, 2
 ROUND_TRIP_MS_MAX = 10_000

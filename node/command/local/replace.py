@@ -10,14 +10,16 @@ from collections.abc import Callable, Sequence
 from dataclasses import replace
 from typing import Any
 
+from node.client.errors import CommandError, Exit
 from node.command.local import brokers, grow, processes, regions, shared_keys, up
 from node.command.local.folders import is_lost, newest_list
-from node.command.local.home import METRICS_ABOVE, SSH_ABOVE, Cluster, ClusterNode, Home, write_private_text
+from node.command.local.home import METRICS_ABOVE, SSH_ABOVE, Cluster, ClusterNode, Home
 from node.command.local.init import settings_toml
 from node.command.local.settings_file import set_members
-from node.command.output import CommandError, Exit, Output
+from node.command.output import Output
 from node.common.text.files import read_text, read_toml
 from node.crypto.keys import public_text, read_private, write_private
+from node.storage.files import write_private_text
 
 Member = dict[str, Any]
 

@@ -7,10 +7,10 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
-from node.command.local.home import write_private_text
+from node.client.errors import CommandError
 from node.command.local.init import settings_toml
-from node.command.output import CommandError
 from node.common.text.files import read_text, read_toml
+from node.storage.files import write_private_text
 
 _TABLE = re.compile(r"^(?=\[)", re.MULTILINE)
 

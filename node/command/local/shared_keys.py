@@ -3,9 +3,9 @@
 from collections.abc import Iterable
 from pathlib import Path
 
-from node.command.local.home import write_private_text
 from node.crypto.hook_keys import new_hook_key, successor_of
 from node.crypto.host_keys import new_pair
+from node.storage.files import write_private_text
 
 FILES = {"hook.key": lambda: new_hook_key().decode() + "\n", "ssh.key": new_pair}
 """Maps the default file names of ``Config.hook_key`` and ``Config.ssh_host_keys`` to functions that generate the keys."""

@@ -11,11 +11,13 @@ import sys
 from pathlib import Path
 from typing import Annotated, Any
 
+from node.client.errors import CommandError
+from node.client.git import settings_environment
 from node.client.rest import NodeSilent
 from node.command.local import account, git_credentials
 from node.command.local.home import Home
 from node.command.options import From
-from node.command.output import CommandError, Output
+from node.command.output import Output
 
 
 def env(home: Home, program: Annotated[Path, From(lambda: Path(sys.argv[0]))], output: Output) -> dict[str, Any]:
@@ -28,7 +30,7 @@ def env(home: Home, program: Annotated[Path, From(lambda: Path(sys.argv[0]))], o
             output.warning(f"git has no token: {error}; run it again when the cluster is up")
     given = {"GITQUORUM_HOME": str(home.folder)}
     if cluster.account:
-        given |= git_credentials.environment(git_credentials.settings(home), os.environ)
+        given |= settings_environment(git_credentials.settings(home), os.environ)
     folder = _folder_of(program)
     path = os.environ.get("PATH", "")
     if str(folder) not in path.split(os.pathsep):

@@ -19,7 +19,9 @@ import typer
 
 from broker.topology import OPERATOR
 from node.answers.members import ListedNodes
+from node.client.errors import CommandError, Exit
 from node.client.rest import NodeSilent, at_once, get
+from node.client.wording import counted
 from node.command.cluster.selfcheck import selfcheck as run_selfcheck
 from node.command.cluster.waiting import WRITE_PROBE, why_not_ready
 from node.command.local import account, brokers, docker, grow, link, processes, regions, shared_keys, sockets
@@ -28,8 +30,7 @@ from node.command.local.init import NODES_MAX, PORT, check_numbers, init, port_o
 from node.command.local.migration import prepare_migration
 from node.command.observability.programs import for_prometheus
 from node.command.options import Access, From
-from node.command.output import CommandError, Exit, Output
-from node.command.repo.repositories import counted
+from node.command.output import Output
 from node.common.text.files import read_toml
 from node.ports.errors import UnsupportedEnvironment
 from node.storage.environment import check_environment

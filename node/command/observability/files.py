@@ -9,10 +9,10 @@ from dataclasses import dataclass, field
 from importlib.resources import files
 from pathlib import Path
 
-from node.command.local.home import write_private_text
+from node.client.errors import CommandError
 from node.command.observability.receiver import Receiver, names_a_receiver
-from node.command.output import CommandError
 from node.common.text.files import read_text
+from node.storage.files import write_private_text
 
 NOBODY = "alerts reach nobody"
 

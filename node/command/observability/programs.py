@@ -5,11 +5,12 @@ They go in the folder of a local cluster, or in one node's folder if the cluster
 
 from urllib.parse import urlsplit
 
+from node.client.errors import CommandError
 from node.command.local.home import Cluster, ClusterNode, Home
 from node.command.observability.files import Folder
 from node.command.observability.receiver import Receiver
 from node.command.observability.scrape import prometheus_yml
-from node.command.output import CommandError, Output
+from node.command.output import Output
 from node.common.text.files import read_toml
 from node.common.text.hosts import url_host
 

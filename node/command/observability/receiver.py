@@ -6,7 +6,7 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from urllib.parse import urlsplit
 
-from node.command.output import CommandError, Exit
+from node.client.errors import CommandError, Exit
 from node.common.text.hosts import is_loopback_host
 
 PASSWORD_VARIABLE = "GITQUORUM_SMTP_PASSWORD"

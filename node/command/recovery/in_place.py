@@ -4,9 +4,11 @@ import time
 from collections.abc import Iterator
 
 from node.answers.recovery import Recovered
+from node.client.errors import CommandError, Exit
+from node.client.repositories import repository_name
 from node.client.rest import request
-from node.command.output import CommandError, Exit, Output
-from node.command.repo.repositories import counted, repository_name
+from node.client.wording import counted
+from node.command.output import Output
 
 POLL_S = 1.0
 REQUEST_S = 300.0

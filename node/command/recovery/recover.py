@@ -6,12 +6,13 @@ from typing import Annotated
 import typer
 
 from node.client.copies import copies
+from node.client.errors import CommandError, Exit
+from node.client.repositories import repository_name
 from node.command.cluster import nodes
 from node.command.cluster.stored import stored
 from node.command.options import At, ById, url_of
-from node.command.output import CommandError, Exit, Output
+from node.command.output import Output
 from node.command.recovery.in_place import consequences, recovered
-from node.command.repo.repositories import repository_name
 
 
 def recover(

@@ -14,15 +14,14 @@ from rich.console import Group
 
 from node.access.records import ACCESS_REPOSITORY
 from node.answers.members import ListedNode
-from node.backup.backup import Run
-from node.backup.folder import Folder, writing
-from node.backup.source import Source
+from node.backup import Folder, Run, Source, writing
 from node.catalog.references import reference
 from node.client.copies import copies
+from node.client.errors import CommandError, Exit
 from node.client.rest import NodeSilent, at_once, get
 from node.command.cluster import nodes
 from node.command.cluster.stored import stranded
-from node.command.output import CommandError, Exit, Output, table
+from node.command.output import Output, table
 from node.command.recovery.in_place import consequences, recovered
 from node.protocol.model.change import Change, PackRef
 from node.protocol.model.ids import RepoId

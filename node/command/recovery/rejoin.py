@@ -10,12 +10,13 @@ from typing import Annotated
 import typer
 
 from node.answers.recovery import RejoinPlan
+from node.client.errors import CommandError, Exit
 from node.client.rest import request
 from node.command.cluster.availability import Availability
 from node.command.cluster.waiting import DOCTOR, wait_serving
 from node.command.local.home import Home
 from node.command.options import Apply, DefaultCluster
-from node.command.output import CommandError, Exit, Output
+from node.command.output import Output
 from node.recovery.reports import Stored
 
 

@@ -13,12 +13,13 @@ import typer
 from node.access.records import ACCESS_REPOSITORY
 from node.answers.recovery import Damage, Repaired
 from node.answers.repositories import Replicas
+from node.client.errors import CommandError, Exit
+from node.client.repositories import repository_name
 from node.client.rest import NodeAnswer, get, refuse, request
 from node.command.cluster.stored import stored
 from node.command.local.home import ClusterNode
 from node.command.options import Apply, ById, DefaultCluster, RepoName
-from node.command.output import CommandError, Exit, Output
-from node.command.repo.repositories import repository_name
+from node.command.output import Output
 
 TIMEOUT_S = 3600.0
 

@@ -11,17 +11,19 @@ from typing import Annotated
 import typer
 
 from node.answers.access import AccessPage
+from node.client.errors import CommandError, Exit
 from node.client.records import owner_name
 from node.client.rest import get, linearizable_reads
 from node.client.sending.local import LocalGitFailed, LocalRepository
+from node.client.wording import some
 from node.command.local.home import Home
 from node.command.local.reset import data_dir_of
 from node.command.machine_node import MachineNode, as_owner_of, choose_home
 from node.command.options import Apply, From, NodeUrl, home_of
-from node.command.output import CommandError, Exit, Output, some
+from node.command.output import Output
 from node.command.own_folder import use_folder
 from node.common.platform.operator_files import SAVED, unsaved
-from node.importing.repository import Job, import_repository
+from node.importing import Job, import_repository
 from node.storage.files import fsync
 
 OWNER = "rescued"

@@ -17,12 +17,14 @@ from rich.console import Group
 from node.answers.nodes import Health
 from node.answers.recovery import Repaired, ScrubBegun, ScrubProgress
 from node.answers.repositories import Replicas
+from node.client.errors import CommandError, Exit
+from node.client.progress import Progress
+from node.client.repositories import LONG_PAGE, each_listed, repository_name
 from node.client.rest import NodeSilent, at_once, first_alive, get, request
 from node.command.cluster.stored import stored
 from node.command.local.home import ClusterNode
 from node.command.options import ById, WholeCluster
-from node.command.output import CommandError, Exit, Output, Progress, table
-from node.command.repo.repositories import LONG_PAGE, each_listed, repository_name
+from node.command.output import Output, table
 
 POLL_S = 0.2
 SHOWN_S = 5.0

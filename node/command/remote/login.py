@@ -20,12 +20,14 @@ import typer
 from node.answers.access import WhoAmI
 from node.answers.nodes import Alive, Authorities
 from node.client import store, trust
+from node.client.errors import CommandError, Exit
 from node.client.rest import authorization, not_a_node, request
+from node.client.store import clean_token
 from node.client.urls import is_loopback, node_url
-from node.command.credential_store import TOKEN_VARIABLE, clean_token
+from node.command.credential_store import TOKEN_VARIABLE
 from node.command.machine_node import MachineNode
 from node.command.options import From, NodeUrl, home_of
-from node.command.output import CommandError, Exit, Output
+from node.command.output import Output
 from node.common.text.files import decode, read_limited
 
 

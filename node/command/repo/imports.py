@@ -1,24 +1,23 @@
-"""``gitquorum repo import``: the options and the output. ``repository.py`` does the work."""
+"""``gitquorum repo import``: the options and the output. ``node.importing`` does the work."""
 
 import os
 from typing import Annotated, Any
 
 import typer
 
-from node.client.rest import linearizable_reads
+from node.client.errors import CommandError, Exit
+from node.client.repositories import clone_url
+from node.client.wording import listed
 from node.command.options import ClientUrl, NodeUrl
-from node.command.output import CommandError, Exit, Output
-from node.command.repo.repositories import clone_url
-from node.importing.hosts.owner import import_all
-from node.importing.report import listed, show_losses
-from node.importing.repository import Job, import_repository, pruned_refs
+from node.command.output import Output
+from node.command.repo.import_summary import as_json, as_text, show_losses
+from node.importing import Job, import_all, import_repository, preview_all, pruned_refs
 
 JOBS = 4
 NOT_COPIED = ["releases", "topics", "wiki", "issues", "pull_requests"]
 """What the import of a single URL leaves at a host."""
 
 
-@linearizable_reads()
 def import_(
     url: NodeUrl,
     source: Annotated[str, typer.Argument(help="URL or folder, as for git clone. With --all, an owner's URL.", metavar="URL")],
@@ -90,8 +89,17 @@ def import_(
         missing_files=missing_files,
         client_url=client_url,
     )
+    if all_ and dry_run:
+        preview = preview_all(url, job, output, jobs=jobs or JOBS, exclude=exclude or ())
+        result = show_losses(preview.losses, output)
+        preview.check()
+        return result
     if all_:
-        return import_all(url, job, output, jobs=jobs or JOBS, exclude=exclude or (), dry_run=dry_run)
+        outcome = import_all(url, job, output, jobs=jobs or JOBS, exclude=exclude or ())
+        result = as_json(outcome)
+        output.result(result, as_text(outcome.moves, result))
+        outcome.check()
+        return result
     if dry_run:
         return show_losses({name: pruned_refs(url, job, output)}, output)
     report = import_repository(url, job, output)

@@ -14,14 +14,14 @@ import typer
 
 from node.answers.repositories import Repository
 from node.client import trust
+from node.client.errors import CommandError
+from node.client.repositories import clone_url, format_in, path_of, repository_name
 from node.client.rest import LOCAL, authorization, get
 from node.client.sending.local import LocalGitFailed, LocalRepository
 from node.command.options import ById, NodeUrl, RepoName
-from node.command.output import CommandError, Output
+from node.command.output import Output
 from node.command.repo.mirror_files import download_all, report
-from node.command.repo.repositories import clone_url, format_in, path_of, repository_name
-from node.importing.pointers import pointers_in
-from node.importing.source import Remote
+from node.importing import Remote, pointers_in
 from node.protocol.model.names import BadRepositoryName, RepositoryName
 
 

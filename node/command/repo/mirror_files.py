@@ -8,12 +8,14 @@ from contextlib import closing
 from pathlib import Path
 from typing import Any, NamedTuple
 
+from node.client.errors import CommandError
+from node.client.progress import Progress
 from node.client.repeats import Repeats
 from node.client.rest import BLOCK_BYTES, Connection, refuse
-from node.command.lfs import PROGRESS_S, SILENCE_S
-from node.command.output import CommandError, Output, Progress
-from node.command.repo.repositories import counted
-from node.importing.pointers import Pointer
+from node.client.uploads import PROGRESS_S, SILENCE_S
+from node.client.wording import counted
+from node.command.output import Output
+from node.importing import Pointer
 
 DOWNLOADS_MAX = 4
 

@@ -8,14 +8,13 @@ import tempfile
 from contextlib import closing
 from pathlib import Path
 
-from node.backup.folder import Damaged, Folder, file_of, writing
-from node.backup.objects import objects_of
-from node.backup.source import Source
+from node.backup import Damaged, Folder, Source, file_of, objects_of, writing
+from node.client.errors import CommandError, Exit
+from node.client.repositories import repository_name
 from node.client.sending.local import LocalRepository
-from node.command.output import CommandError, Exit, Output
+from node.command.output import Output
 from node.command.repo.mirror_files import NEVER_UPLOADED, Lack, report
-from node.command.repo.repositories import repository_name
-from node.importing.pointers import pointers_in
+from node.importing import pointers_in
 from node.protocol.model.outpost_refs import visible
 from node.protocol.model.register import Register
 from node.service.read.incomplete import unfinished_command

@@ -6,12 +6,15 @@ from typing import Annotated
 import typer
 
 from node.answers.names import Named, Trashed, TrashPage, TrashSettings
+from node.client.errors import CommandError, Exit
+from node.client.progress import announce
+from node.client.repositories import clone_url, pages_of_owner, path_of, present_name, repository_name
 from node.client.rest import get_pages
+from node.client.wording import counted
 from node.client.writes import settled, show_notes, write
 from node.command.options import ById, ClientUrl, NodeUrl, Question, RepoName, always_ask
-from node.command.output import CommandError, Exit, Output, table
-from node.command.previews import DryRun, announce, show_dry_run
-from node.command.repo.repositories import clone_url, counted, pages_of_owner, path_of, present_name, repository_name
+from node.command.output import Output, table
+from node.command.previews import DryRun, show_dry_run
 from node.common.text.printable import printable
 
 TRASH = "/-/trash"

@@ -10,11 +10,13 @@ from rich.table import Table
 
 from node.answers.nodes import Health
 from node.answers.outposts import Conflict, ConflictPage, OutpostInfo, OutpostPage
+from node.client.errors import CommandError, Exit
+from node.client.repositories import path_of, repository_name
 from node.client.rest import NodeSilent, get, get_pages
+from node.client.wording import counted
 from node.client.writes import settled, write
 from node.command.options import NodeUrl, RepoName
-from node.command.output import CommandError, Exit, Output, table
-from node.command.repo.repositories import counted, path_of, repository_name
+from node.command.output import Output, table
 
 WAIT_S, POLL_S = 30.0, 0.2
 """How long the command waits for the outpost, and how often it polls. A timeout does not cancel the operation."""

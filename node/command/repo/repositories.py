@@ -1,34 +1,31 @@
 """``gitquorum repo create | fork | list | show``: the REST API from the command line."""
 
-import re
 from base64 import urlsafe_b64encode
-from collections.abc import Callable, Iterator
 from itertools import islice
-from typing import Annotated, TypeVar
-from urllib.parse import quote, urlencode
+from typing import Annotated
 
 import typer
 from rich.console import Group
 
-from node.answers.common import Page
 from node.answers.outcomes import CommittedChange, Created
 from node.answers.repositories import Listed, MissingFilePage, Replicas, Repository, RepositoryPage
-from node.client.rest import Body, get
+from node.client.errors import CommandError, Exit
+from node.client.repositories import clone_url, each_listed, format_field, next_page, parsed_name, path_of, repository_name
+from node.client.rest import get
+from node.client.wording import counted
 from node.client.writes import settled, show_notes, write
 from node.command.options import ClientUrl, NodeUrl, RepoName
-from node.command.output import CommandError, Exit, Output, facts, table
-from node.protocol.model.names import NameRefused, RepositoryName, check_owner
+from node.command.output import Output, facts, table
+from node.protocol.model.names import check_owner
 from node.protocol.model.object_format import ObjectFormat
 
-PAGE, LONG_PAGE = 100, 1000
+PAGE = 100
 LIST_MAX = 10_000
 UPLOAD_ADVICE = (
     "in a clone that has them, run git lfs push --all with this server's URL (with a .lfsconfig: docs/use/migrate.md)"
 )
 FORK_S = 3600.0
 """The timeout of a fork. It is long because each node reads all packs once."""
-
-Name = TypeVar("Name")
 
 
 def create(
@@ -54,16 +51,6 @@ def create(
     show_notes(body, output)
     output.result(body, f"created {name}: {stored_on(body)}\nclone it with: git clone {clone_url(client_url or url, name)}")
     return body
-
-
-def format_field(object_format: ObjectFormat | None) -> dict[str, str]:
-    """Returns the request field for a new repository's format. It is sent only if needed, as nodes up to 0.3.0 reject it."""
-    return {"object_format": object_format.value} if object_format else {}
-
-
-def format_in(repository: Repository) -> ObjectFormat:
-    """Returns the object format in a node's description of a repository. Nodes up to 0.3.0 have only SHA-1 repositories."""
-    return ObjectFormat(repository.get("object_format", ObjectFormat.SHA1.value))
 
 
 def fork(
@@ -94,10 +81,6 @@ def fork(
     counts += (counted(count, noun) for count, noun in ((got["tags"], "tag"), (got["large_files"], "large file")) if count)
     told = f"{', '.join(counts)}, {counted(got['copied_bytes'], 'byte')} copied"
     output.result(body, f"created {name} from version {got['version']} of {parent}: {told}")
-
-
-def counted(count: int, one: str, many: str = "") -> str:
-    return f"{count:,} {one if count == 1 else many or f'{one}s'}"
 
 
 def show(url: NodeUrl, name: RepoName, output: Output) -> None:
@@ -143,26 +126,6 @@ def show_list(
         output.warning(f"only the first {LIST_MAX} are shown; to continue, add: --after {found[-1]['repo_id']}")
 
 
-def each_listed(url: str, owner: str = "", cursor: str = "") -> Iterator[Listed]:
-    """Yields repositories, with one page in memory. ``owner`` is lower case. Raises like ``list_repos``."""
-    for page, prefix in pages_of_owner(url, "/repos", "repositories cannot be listed", RepositoryPage, owner, cursor):
-        yield from (each for each in page.get("repositories", ()) if each["repo_id"].lower().startswith(prefix))
-
-
-def pages_of_owner(
-    url: str, path: str, failed: str, shape: type[Body], owner: str, cursor: str | None = ""
-) -> Iterator[tuple[Body, str]]:
-    """Yields each page with the prefix by which its names must still be filtered. The node's own filter follows a rename."""
-    query: dict[str, object] = {"limit": LONG_PAGE, "owner": owner} if owner else {"limit": LONG_PAGE}
-    while True:
-        answer = get(url, f"{path}?{urlencode(query | ({'cursor': cursor} if cursor else {}))}")
-        if answer.status == 422 and query.pop("owner", None):  # releases before 0.4.0 cannot filter by owner
-            continue
-        yield answer.require(failed, shape), f"{owner}/" if owner and "owner" not in query else ""
-        if not (cursor := answer.body_as(Page).get("next")):
-            return
-
-
 def list_repos(url: str, count_max: int) -> tuple[list[Listed], bool]:
     """Returns the repositories, and whether there are more than ``count_max``. Follows ``Link: rel="next"``.
 
@@ -178,40 +141,6 @@ def list_repos(url: str, count_max: int) -> tuple[list[Listed], bool]:
         following = next_page(answer.link)  # use only the query: behind a proxy, the path would repeat the prefix in ``url``
         path = following and f"/repos?{following.partition('?')[2]}"
     return found[:count_max], path is not None or len(found) > count_max
-
-
-def next_page(link: str | None) -> str | None:
-    """Returns the path and query of the ``rel="next"`` link (RFC 8288), without the host."""
-    for target, parameters in re.findall(r"<([^>]*)>([^,<]*)", link or ""):
-        if re.search(r';\s*rel="?next"?\s*(;|$)', parameters.strip()):
-            return "/" + re.sub(r"^https?://[^/]*", "", target).lstrip("/")
-    return None
-
-
-def clone_url(url: str, name: str) -> str:
-    return f"{url}/{name}.git"
-
-
-def repository_name(text: str) -> RepositoryName:
-    """Parses a repository name. Raises ``CommandError`` (USAGE)."""
-    return parsed_name(RepositoryName.parse, text)
-
-
-def parsed_name(parse: Callable[[str], Name], text: str) -> Name:
-    """Reports a name that ``parse`` refuses as a usage error."""
-    try:
-        return parse(text)
-    except NameRefused as error:
-        raise CommandError(f"{text!r}: {error}", Exit.USAGE) from error
-
-
-def present_name(url: str, name: str) -> str:
-    """Follows a repository's renames. Returns ``name`` itself if the node does not show such a repository."""
-    return get(url, path_of(repository_name(name))).body_as(Repository).get("repo_id", name)
-
-
-def path_of(repository: RepositoryName) -> str:
-    return f"/repos/{quote(repository.owner)}/{quote(repository.name)}"
 
 
 def stored_on(body: CommittedChange) -> str:

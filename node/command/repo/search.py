@@ -6,10 +6,10 @@ from urllib.parse import urlencode
 import typer
 
 from node.answers.repositories import SearchResult
+from node.client.repositories import path_of, repository_name
 from node.client.rest import request
 from node.command.options import NodeUrl, RepoName
 from node.command.output import Output
-from node.command.repo.repositories import path_of, repository_name
 from node.common.text.printable import printable
 
 SEARCH_S = 40.0

@@ -10,12 +10,15 @@ import typer
 from node.answers.outcomes import Marked
 from node.answers.previews import LargeFileSet, SweepPreview
 from node.answers.repositories import SweepState
+from node.client.errors import CommandError, Exit
+from node.client.progress import announce
+from node.client.repositories import path_of, repository_name
 from node.client.rest import NodeSilent, get, linearizable_reads, refuse
+from node.client.wording import counted
 from node.client.writes import settled, write
 from node.command.options import NodeUrl, Question, RepoName, always_ask
-from node.command.output import CommandError, Exit, Output
-from node.command.previews import DryRun, announce, preview_in, show_dry_run, size_text
-from node.command.repo.repositories import counted, path_of, repository_name
+from node.command.output import Output
+from node.command.previews import DryRun, preview_in, show_dry_run, size_text
 
 POLL_S, POLL_S_MAX = 0.5, 15.0
 """The polling interval grows from the first value to the second, because the node logs every poll."""

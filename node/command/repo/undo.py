@@ -10,11 +10,12 @@ from urllib.parse import urlencode
 import typer
 
 from node.answers.undo import RefChange, Reflog, RefRestored
+from node.client.errors import CommandError, Exit
+from node.client.repositories import path_of, repository_name
 from node.client.rest import get, linearizable_reads
 from node.client.writes import settled, write
 from node.command.options import Confirm, NodeUrl, RepoName
-from node.command.output import CommandError, Exit, Output, table
-from node.command.repo.repositories import path_of, repository_name
+from node.command.output import Output, table
 
 RESTORE_TIMEOUT_S = 600.0
 """The timeout is long because, during a garbage collection, the node has to repack the restored objects."""

@@ -7,10 +7,10 @@ from typing import Any, Literal
 
 from node.access.hooks import ALL, Hook, hook_name
 from node.answers.hooks import HookShown
+from node.client.errors import CommandError
 from node.client.records import records
 from node.client.rest import NodeSilent, first_alive
 from node.command.access.hooks import listed
-from node.command.output import CommandError
 from node.command.rotation.holders import Survey
 from node.crypto.shared_keys import Kind, SharedKey
 from node.hooks.backlog import id_of

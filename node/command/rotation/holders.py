@@ -15,10 +15,10 @@ import msgspec
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
 from node.answers.members import NodeWelcome
+from node.client.errors import CommandError
 from node.client.rest import NodeSilent, at_once, request
 from node.command.local.authority import CERTIFICATE, KEY
 from node.command.local.home import ClusterNode, Home, NoCluster
-from node.command.output import CommandError
 from node.config import Config
 from node.crypto.key_exchange import PATH, Address, KeyAnswer, KeyRequest
 from node.crypto.key_files import state_of

@@ -12,9 +12,10 @@ from typing import Annotated
 
 import typer
 
+from node.client.errors import CommandError, Exit
 from node.command.local.home import Home
 from node.command.options import Confirm, From, OwnedHome, Question, always_ask
-from node.command.output import CommandError, Exit, Output
+from node.command.output import Output
 from node.command.rotation import followers
 from node.command.rotation.holders import survey
 from node.command.rotation.progress import TITLES, KeyState

@@ -14,17 +14,19 @@ from urllib.parse import unquote, urlsplit
 import msgspec
 
 from broker.connection import split
+from node.client.errors import CommandError, Exit
+from node.client.wording import some
 from node.command.deploy import join, machines
 from node.command.local import authority, shared_keys
-from node.command.local.home import ClusterNode, write_private_text
-from node.command.output import CommandError, Exit, Output, some
+from node.command.local.home import ClusterNode
+from node.command.output import Output
 from node.command.setup.former import repositories_in
 from node.command.setup.plan import USAGE, Founding, Joining, Plan, checked_url
 from node.common.text.files import read_text, read_toml
 from node.config import Member
 from node.crypto.broker_tls import BROKER_CA
 from node.crypto.keys import write_private
-from node.storage.files import fsync
+from node.storage.files import fsync, write_private_text
 from node.storage.lock import LOCK_NAME
 from node.storage.reset import FORMER
 

@@ -9,12 +9,12 @@ from contextlib import suppress
 from pathlib import Path
 
 from node.access.records import SYSTEM
+from node.client.errors import CommandError
+from node.client.wording import counted, some
 from node.command.cluster.status import node_statuses
-from node.command.local.home import Home, write_private_text
-from node.command.output import CommandError, some
-from node.command.repo.repositories import counted
+from node.command.local.home import Home
 from node.common.platform.operator_files import RESCUED
-from node.storage.files import fsync
+from node.storage.files import fsync, write_private_text
 from node.storage.reset import FORMER, request_reset, reset_if_requested
 
 _STAYS = ("data", FORMER, "lost+found")

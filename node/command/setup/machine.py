@@ -5,10 +5,11 @@ from typing import Annotated
 
 import typer
 
+from node.client.errors import CommandError, Exit
 from node.command.cluster.status import node_statuses
 from node.command.machine_node import MachineNode, as_owner_of
 from node.command.options import From
-from node.command.output import CommandError, Exit, Output
+from node.command.output import Output
 from node.command.own_folder import use_folder
 from node.command.setup import folder, service
 from node.command.setup.waiting import wait_until_ready

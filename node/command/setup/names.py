@@ -9,13 +9,13 @@ from urllib.parse import urlsplit
 import typer
 from cryptography import x509
 
+from node.client.errors import CommandError, Exit
 from node.client.rest import NodeSilent, get
 from node.command.local import authority
-from node.command.local.home import write_private_text
 from node.command.local.settings_file import set_values
 from node.command.machine_node import as_owner_of
 from node.command.options import Confirm
-from node.command.output import CommandError, Exit, Output
+from node.command.output import Output
 from node.command.setup.machine import DryRun, Machine, check_others_ready, restart, show_first
 from node.command.setup.plan import checked_url
 from node.common.text.hosts import canonical_host
@@ -24,7 +24,7 @@ from node.crypto import tls
 from node.crypto.authority import names_in, read_certificates
 from node.crypto.key_files import locked
 from node.crypto.tls import CertificateRefused, ServerCertificate
-from node.storage.files import fsync
+from node.storage.files import fsync, write_private_text
 
 CHAIN, PRIVATE_KEY = "fullchain.pem", "privkey.pem"
 """The names that certbot uses."""

@@ -14,11 +14,11 @@ import typer
 
 from broker.connection import split
 from node.access.records import RESERVED
+from node.client.errors import CommandError, Exit
 from node.client.records import owner_name
 from node.client.urls import is_loopback, node_url
 from node.command.deploy.join import read_invitation
 from node.command.local.init import check_name
-from node.command.output import CommandError, Exit
 from node.common.text.files import read_first_line
 from node.config import Member
 from node.crypto.broker_tls import broker_ca

@@ -7,10 +7,11 @@ from typing import Any
 from rich.console import RenderableType
 
 from node.answers.members import NodeInvitation
-from node.backup.restore import restore
+from node.client.errors import CommandError
+from node.command.backup.restore import restore
 from node.command.cluster.nodes import call, survey
 from node.command.local.home import ClusterNode
-from node.command.output import CommandError, Output
+from node.command.output import Output
 from node.command.setup.folder import Record
 
 

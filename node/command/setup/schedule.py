@@ -8,12 +8,13 @@ from typing import Annotated
 
 import typer
 
-from node.backup.folder import writing
-from node.backup.keys import save_schedule
+from node.backup import writing
+from node.client.errors import CommandError, Exit
+from node.command.backup.machine import save_schedule
 from node.command.deploy.machines import PROGRAM
 from node.command.machine_node import as_owner_of, system_path
 from node.command.options import Confirm
-from node.command.output import CommandError, Exit, Output
+from node.command.output import Output
 from node.command.setup import service
 from node.command.setup.machine import DryRun, Machine, show_first
 from node.common.platform.operator_files import SCHEDULE, BackupSchedule, read_schedule

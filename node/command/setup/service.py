@@ -14,12 +14,11 @@ from pathlib import Path
 
 import psutil
 
+from node.client.errors import CommandError, Exit
 from node.command.deploy.machines import NEEDRESTART, NO_RESTART, PROGRAM, UNIT, UNIT_FILE, UNITS
-from node.command.local.home import write_private_text
 from node.command.machine_node import ROOT_VARIABLE, system_path
-from node.command.output import CommandError, Exit
 from node.common.platform.installation import SERVICE, systemd
-from node.storage.files import fsync
+from node.storage.files import fsync, write_private_text
 
 USER = "gitquorum"
 BACKUP = f"{SERVICE}-backup"

@@ -12,13 +12,14 @@ from typing import Annotated
 
 import typer
 
-from node.backup.folder import Damaged, reading
-from node.backup.keys import saved_keys, shared_by
+from node.backup import Damaged, reading, saved_keys
+from node.client.errors import CommandError, Exit
+from node.command.backup.machine import shared_by
 from node.command.deploy.machines import UNIT_FILE, UNITS
 from node.command.doctor.check import Check
 from node.command.machine_node import MachineNode, as_owner_of, system_path
 from node.command.options import Confirm, From
-from node.command.output import CommandError, Exit, Output
+from node.command.output import Output
 from node.command.own_folder import use_folder
 from node.command.setup import folder, former, restoring, service
 from node.command.setup.checks import check_machine

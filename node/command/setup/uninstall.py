@@ -6,10 +6,11 @@ from typing import Annotated
 
 import typer
 
+from node.client.errors import CommandError, Exit
 from node.command.deploy.machines import PROGRAM
 from node.command.machine_node import MachineNode, as_owner_of, system_path
 from node.command.options import Apply
-from node.command.output import CommandError, Exit, Output
+from node.command.output import Output
 from node.command.own_folder import use_folder
 from node.command.setup import former, service
 from node.common.platform.operator_files import SCHEDULE

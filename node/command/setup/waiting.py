@@ -6,13 +6,14 @@ from contextlib import suppress
 
 from node.answers.nodes import Health
 from node.answers.recovery import RejoinPlan
+from node.client.errors import CommandError, Exit
 from node.client.rest import NodeSilent, get, request
 from node.command.cluster.availability import Availability
 from node.command.cluster.nodes import JOIN_TIMEOUT_S, survey
 from node.command.cluster.waiting import why_not_ready
 from node.command.local.home import ClusterNode, Home
 from node.command.machine_node import as_owner_of
-from node.command.output import CommandError, Exit, Output
+from node.command.output import Output
 from node.command.setup import service
 
 POLL_S = 0.5

@@ -27,10 +27,11 @@ from urllib.request import HTTPHandler, HTTPSHandler, OpenerDirector, ProxyHandl
 
 import msgspec
 
+from node.client.errors import CommandError, Exit
+from node.client.progress import Reporter
+from node.client.repositories import next_page
 from node.client.rest import silence
 from node.client.urls import is_loopback
-from node.command.output import CommandError, Exit, Output
-from node.command.repo.repositories import next_page
 from node.common.backoff import Backoff
 
 TOKEN_VARIABLE = "GITQUORUM_SOURCE_TOKEN"
@@ -98,8 +99,8 @@ IsFinal = Callable[[Response], bool]
 class SourceApi:
     """A thread-safe API client. Setting the ``stopping`` event makes any wait raise ``KeyboardInterrupt``."""
 
-    def __init__(self, token: str, output: Output, stopping: threading.Event) -> None:
-        self.token, self._output, self._stopping = token, output, stopping
+    def __init__(self, token: str, reporter: Reporter, stopping: threading.Event) -> None:
+        self.token, self._reporter, self._stopping = token, reporter, stopping
 
     @property
     def authorization(self) -> dict[str, str]:
@@ -162,7 +163,7 @@ class SourceApi:
         raise CommandError(f"{problem}; try again later", Exit.UNAVAILABLE)
 
     def pause(self, problem: str, wait_s: float) -> None:
-        self._output.progress(f"{problem}; trying again in {wait_s:,.0f} s")
+        self._reporter.progress(f"{problem}; trying again in {wait_s:,.0f} s")
         if self._stopping.wait(wait_s):
             raise KeyboardInterrupt
 

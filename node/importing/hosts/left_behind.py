@@ -6,8 +6,8 @@ from urllib.parse import quote
 
 from msgspec import Struct
 
-from node.command.output import CommandError
-from node.command.repo.repositories import next_page
+from node.client.errors import CommandError
+from node.client.repositories import next_page
 from node.importing.hosts.api import SourceApi
 from node.importing.hosts.listing import GITEA, GITLAB, Host
 from node.importing.hosts.plan import Move

@@ -8,8 +8,9 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from urllib.parse import quote, unquote, urlsplit
 
+from node.client.errors import CommandError, Exit
+from node.client.progress import Reporter
 from node.client.urls import node_url
-from node.command.output import CommandError, Exit, Output
 from node.importing.hosts.api import TOKEN_VARIABLE, SourceApi
 from node.importing.hosts.hosted import HostedRepository
 
@@ -76,7 +77,7 @@ def hosts_for(source: str) -> list[Host]:
     return hosts
 
 
-def find(api: SourceApi, hosts: list[Host], output: Output) -> tuple[Host, list[HostedRepository]]:
+def find(api: SourceApi, hosts: list[Host], reporter: Reporter) -> tuple[Host, list[HostedRepository]]:
     """Returns the first host on which the owner exists, and all of the owner's repositories that are visible to the token."""
     failures = []
     for host in hosts:
@@ -89,7 +90,7 @@ def find(api: SourceApi, hosts: list[Host], output: Output) -> tuple[Host, list[
             continue
         found = list(api.items(first, HostedRepository, "repositories"))
         if is_user and host.product == GITHUB and api.token:
-            found += _private_on_github(api, host, output)
+            found += _private_on_github(api, host, reporter)
         own = {each.path: each for each in found if each.path.lower().startswith(f"{host.owner.lower()}/")}
         return host, [own[path] for path in sorted(own)]
     if refusal := next((each for each in failures if each.status in (401, 403)), None):
@@ -99,10 +100,10 @@ def find(api: SourceApi, hosts: list[Host], output: Output) -> tuple[Host, list[
     raise CommandError(f"{problem}; check the URL. A private owner requires a token in {TOKEN_VARIABLE}", Exit.NOT_FOUND)
 
 
-def _private_on_github(api: SourceApi, host: Host, output: Output) -> Iterator[HostedRepository]:
+def _private_on_github(api: SourceApi, host: Host, reporter: Reporter) -> Iterator[HostedRepository]:
     """Lists a GitHub user's private repositories. GitHub shows them only in the list for the authenticated user."""
     query = "per_page=100&sort=created&direction=asc&visibility=private&affiliation=owner,collaborator"
     if (first := api.get(f"{host.api}/user/repos?{query}")).status == 403:  # an app's token belongs to no account
-        output.warning(f"only public repositories are imported, because the list of private ones answers {first.reason}")
+        reporter.warning(f"only public repositories are imported, because the list of private ones answers {first.reason}")
     else:
         yield from api.items(first, HostedRepository, "repositories")

@@ -6,15 +6,17 @@ a repository internal, because other people have accounts here than at the sourc
 """
 
 import threading
-from contextlib import suppress
+from contextlib import AbstractContextManager, suppress
 from dataclasses import replace
 from functools import partial
 
 from node.answers.repositories import Repository
+from node.client.errors import CommandError
+from node.client.progress import Reporter
+from node.client.repositories import path_of, repository_name
 from node.client.rest import get, refuse
 from node.client.sending.pieces import refs_of
-from node.command.output import CommandError, Output
-from node.command.repo.repositories import counted, path_of, repository_name
+from node.client.wording import counted
 from node.importing.hosts import states, topics
 from node.importing.hosts.api import AFTER_ERROR, SourceApi
 from node.importing.hosts.listing import Host
@@ -40,13 +42,13 @@ class Mover:
         wanted: Job,
         host: Host,
         api: SourceApi,
-        output: Output,
+        reporter: Reporter,
         stopping: threading.Event,
         *,
         with_settings: bool,
     ) -> None:
         self._url, self._wanted, self._host, self._api = url, wanted, host, api
-        self._output, self._stopping, self._with_settings = output, stopping, with_settings
+        self._reporter, self._stopping, self.with_settings = reporter, stopping, with_settings
         self._copiers: dict[str, Copier] = {}
         self.saw_drafts = False
         """Whether the source has shown the token any draft release."""
@@ -62,12 +64,12 @@ class Mover:
             move.refuse(f"it is a former name of {present}")
             return
         job = replace(self._wanted, source=move.source, name=move.name, retry=partial(self._retry, move))
-        output = _Named(self._output, move.name, self._stopping)
-        copier = Copier(self._url, self._host, self._api, move, job, output)
+        reporter = _Named(self._reporter, move.name, self._stopping)
+        copier = Copier(self._url, self._host, self._api, move, job, reporter)
         releases = copier.read()
         self.saw_drafts |= any(each.text.draft for each in releases.all)
-        was = visibility_of(self._url, move.name) if self._with_settings and found.ok else "private"
-        if self._with_settings:
+        was = visibility_of(self._url, move.name) if self.with_settings and found.ok else "private"
+        if self.with_settings:
             public = self._visibility(move, exists=found.ok, was=was, restricted=releases.restricted)
             job = replace(
                 job,
@@ -75,26 +77,26 @@ class Mover:
                 public=public,
                 archived=move.hosted.archived,
             )
-        move.report = report = import_repository(self._url, job, output)
+        move.report = report = import_repository(self._url, job, reporter)
         changed = report.written or report.deleted or report.uploaded or not found.ok
         move.result = "unchanged" if not changed else "imported" if report.created else "updated"
         move.notes += [*(f"left out: {line}" for line in report.left_out), *report.warnings]
         if was != "private" and job.public is False:
             move.notes.append("it is now private, because its source requires a sign-in")
-        if self._with_settings and releases.restricted and move.hosted.visibility != "private":
+        if self.with_settings and releases.restricted and move.hosted.visibility != "private":
             move.notes.append("it is private, because the source shows its releases or their files only to members")
-        elif self._with_settings and move.hosted.is_internal:
+        elif self.with_settings and move.hosted.is_internal:
             if was != "internal":
                 move.notes.append(f"to make it internal like its source: gitquorum repo edit {move.name} --internal")
-        elif self._with_settings and job.public is None and was != "public":
+        elif self.with_settings and job.public is None and was != "public":
             move.notes.append(f"it stays {was}; to make it public like its source: gitquorum repo edit {move.name} --public")
         if report.problem:
             move.fail(report.problem, "differs")
         if not report.refs:
             states.explain_empty(move)
         if move.wiki_of is None:
-            changed = self._with_settings and topics.copy(self._url, self._host, self._api, move, output, prune=job.prune)
-            if (copier.copy(releases, may_be_archived=self._with_settings) or changed) and move.result == "unchanged":
+            changed = self.with_settings and topics.copy(self._url, self._host, self._api, move, reporter, prune=job.prune)
+            if (copier.copy(releases, may_be_archived=self.with_settings) or changed) and move.result == "unchanged":
                 move.result = "updated"
             self._copiers[move.name] = copier
 
@@ -103,13 +105,13 @@ class Mover:
         if get(self._url, path_of(repository_name(move.name))).status in (404, 410):
             return []
         job = replace(self._wanted, source=move.source, name=move.name, retry=partial(self._retry, move))
-        output = _Named(self._output, move.name, self._stopping)
-        found = pruned_refs(self._url, job, output)
+        reporter = _Named(self._reporter, move.name, self._stopping)
+        found = pruned_refs(self._url, job, reporter)
         if move.wiki_of:
             return found
-        if self._with_settings:
+        if self.with_settings:
             found += topics.losses(self._url, self._host, self._api, move)
-        return found + Copier(self._url, self._host, self._api, move, job, output).losses()
+        return found + Copier(self._url, self._host, self._api, move, job, reporter).losses()
 
     def _retry(self, move: Move, failures: int) -> bool:
         """Git does not tell why it has failed. It is tried again if the source now accepts the first request of a clone."""
@@ -156,7 +158,7 @@ class Mover:
         if differing and not move.problem:
             move.fail(f"{_some(differing)} changed during the import; run the command with --update", "differs")
         if copier := self._copiers.pop(move.name, None):
-            if self._with_settings:
+            if self.with_settings:
                 move.comparison["topics"] = topics.compare(self._url, self._host, self._api, move)
             move.comparison |= copier.compare()
 
@@ -165,17 +167,19 @@ def _some(refs: list[str]) -> str:
     return f"{counted(len(refs), 'ref')} ({', '.join(refs[:SHOWN_MAX])}{', …' * (len(refs) > SHOWN_MAX)})"
 
 
-class _Named(Output):
+class _Named:
     """Prefixes each output line with the repository's name. After Ctrl-C, ``progress`` raises an error to stop the import."""
 
-    def __init__(self, output: Output, name: str, stopping: threading.Event) -> None:
-        super().__init__()
-        self._output, self._prefix, self._stopping = output, f"{name}: ", stopping
+    def __init__(self, reporter: Reporter, name: str, stopping: threading.Event) -> None:
+        self._reporter, self._prefix, self._stopping = reporter, f"{name}: ", stopping
 
     def progress(self, line: str) -> None:
         if self._stopping.is_set():
             raise KeyboardInterrupt
-        self._output.progress(self._prefix + line.removeprefix(self._prefix))
+        self._reporter.progress(self._prefix + line.removeprefix(self._prefix))
 
     def warning(self, line: str) -> None:
-        self._output.warning(self._prefix + line.removeprefix(self._prefix))
+        self._reporter.warning(self._prefix + line.removeprefix(self._prefix))
+
+    def waiting(self, line: str) -> AbstractContextManager[None]:
+        return self._reporter.waiting(self._prefix + line)

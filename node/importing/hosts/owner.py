@@ -16,22 +16,21 @@ from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor, as_completed
 from dataclasses import dataclass, field, replace
 from functools import partial
-from typing import Any
 from urllib.parse import urlsplit
 
 from node.answers.access import WhoAmI
-from node.client.rest import NodeSilent, get
-from node.command.credential_store import clean_token
-from node.command.output import CommandError, Exit, Output
-from node.command.repo.repositories import counted
-from node.importing.hosts import left_behind, states, summary, unlisted
+from node.client.errors import CommandError, Exit
+from node.client.progress import Reporter
+from node.client.rest import NodeSilent, get, linearizable_reads
+from node.client.store import clean_token
+from node.client.wording import counted
+from node.importing.hosts import left_behind, states, unlisted
 from node.importing.hosts.api import TOKEN_VARIABLE, SourceApi
 from node.importing.hosts.hosted import HostedRepository
 from node.importing.hosts.listing import Host, find, hosts_for
 from node.importing.hosts.mover import Mover
+from node.importing.hosts.outcome import OwnerOutcome, Preview
 from node.importing.hosts.plan import Move, Naming, check_names
-from node.importing.pointers import some_of
-from node.importing.report import show_losses
 from node.importing.repository import Job
 from node.protocol.model.names import BadRepositoryName, RepositoryName
 
@@ -39,57 +38,61 @@ _TOKEN = f"""$(printf %s "${TOKEN_VARIABLE}" | LC_ALL=C tr -cd '!-~')"""
 """A shell expression for the token. Like ``clean_token``, it strips any byte order mark or whitespace added by an editor."""
 
 
-def import_all(
-    url: str, wanted: Job, output: Output, *, jobs: int, exclude: Sequence[str] = (), dry_run: bool = False
-) -> dict[str, Any]:
+@linearizable_reads()
+def import_all(url: str, wanted: Job, reporter: Reporter, *, jobs: int, exclude: Sequence[str] = ()) -> OwnerOutcome:
     """``wanted.source`` is the owner's URL. ``wanted.name`` is the target owner, and defaults to the source owner."""
+    run = _planned(url, wanted, reporter, jobs, exclude)
+    run.copy()
+    problem, moves = "", run.moves
+    with reporter.waiting("comparing both sides …"):
+        run.compare()
+        try:
+            run.list_again()
+            run.explain_unlisted(restricts=wanted.update and run.mover.with_settings)
+        except (CommandError, NodeSilent) as error:
+            problem = f"the lists of repositories cannot be compared: {error}"
+    for pattern in exclude:
+        if not any(run.naming.matches(pattern, move.hosted.path) for move in moves):
+            reporter.warning(f"--exclude {pattern} matches no repository")
+
+    moves.sort(key=lambda move: move.hosted.path)
+    return OwnerOutcome(
+        host=run.naming.host, owner=run.naming.owner, moves=moves, saw_drafts=run.mover.saw_drafts, problem=problem
+    )
+
+
+@linearizable_reads()
+def preview_all(url: str, wanted: Job, reporter: Reporter, *, jobs: int, exclude: Sequence[str] = ()) -> Preview:
+    """Finds what ``import_all`` would delete or overwrite. It writes nothing to the cluster."""
+    return _planned(url, wanted, reporter, jobs, exclude).preview()
+
+
+def _planned(url: str, wanted: Job, reporter: Reporter, jobs: int, exclude: Sequence[str]) -> "_Run":
     hosts, stopping = hosts_for(wanted.source), threading.Event()
     if wanted.name:
         _check_owner(wanted.name)
     caller = get(url, "/whoami").require("nothing was imported", WhoAmI)
-    api = SourceApi(clean_token(os.environ.get(TOKEN_VARIABLE, ""), TOKEN_VARIABLE), output, stopping)
+    api = SourceApi(clean_token(os.environ.get(TOKEN_VARIABLE, ""), TOKEN_VARIABLE), reporter, stopping)
     if not api.token:
-        output.warning(f"{TOKEN_VARIABLE} is not set, so private repositories are not listed")
-    host, repositories = find(api, hosts, output)
+        reporter.warning(f"{TOKEN_VARIABLE} is not set, so private repositories are not listed")
+    host, repositories = find(api, hosts, reporter)
     if not repositories:
         problem = f"{host.product} lists no repositories of {host.owner}"
         raise CommandError(f"{problem}; private repositories require a token in {TOKEN_VARIABLE}", Exit.NOT_FOUND)
     owner = _check_owner(wanted.name or host.owner.rpartition("/")[2])
     if is_open := caller.get("access") == "open":
-        output.warning("the cluster has no access control: anyone can read these repositories, and their settings are left out")
-    output.progress(f"{host.product} lists {counted(len(repositories), 'repository', 'repositories')} of {host.owner}")
+        reporter.warning(
+            "the cluster has no access control: anyone can read these repositories, and their settings are left out"
+        )
+    reporter.progress(f"{host.product} lists {counted(len(repositories), 'repository', 'repositories')} of {host.owner}")
 
     wanted = replace(wanted, git_settings=git_settings(host) if api.token else (), quiet=True)
     naming = Naming(host, owner, exclude)
-    mover = Mover(url, wanted, host, api, output, stopping, with_settings=not is_open)
-    run = _Run(url, naming, api, mover, output, partial(_in_parallel, jobs=jobs, stopping=stopping))
-    with output.waiting("looking for wikis …"):
+    mover = Mover(url, wanted, host, api, reporter, stopping, with_settings=not is_open)
+    run = _Run(url, naming, api, mover, reporter, partial(_in_parallel, jobs=jobs, stopping=stopping))
+    with reporter.waiting("looking for wikis …"):
         run.plan(repositories)
-    if dry_run:
-        return run.preview()
-    run.copy()
-    problem, moves = "", run.moves
-    with output.waiting("comparing both sides …"):
-        run.compare()
-        try:
-            run.list_again()
-            run.explain_unlisted(restricts=wanted.update and not is_open)
-        except (CommandError, NodeSilent) as error:
-            problem = f"the lists of repositories cannot be compared: {error}"
-    for pattern in exclude:
-        if not any(naming.matches(pattern, move.hosted.path) for move in moves):
-            output.warning(f"--exclude {pattern} matches no repository")
-
-    moves.sort(key=lambda move: move.hosted.path)
-    result = summary.as_json(host, owner, moves, saw_drafts=mover.saw_drafts)
-    output.result(result, summary.as_text(moves, result))
-    if codes := [move.code for move in moves if move.code]:
-        problem = f"the import is incomplete for {len(codes):,} of {counted(len(moves), 'repository', 'repositories')}"
-        advice = "run the command again when the problems above are solved, or leave repositories out with --exclude"
-        raise CommandError(f"{problem}; {advice}", Exit.UNKNOWN if Exit.UNKNOWN in codes else Exit.FAILED)
-    if problem:
-        raise CommandError(f"{problem}; run the command again")
-    return result
+    return run
 
 
 @dataclass(slots=True)
@@ -98,7 +101,7 @@ class _Run:
     naming: Naming
     api: SourceApi
     mover: Mover
-    output: Output
+    reporter: Reporter
     in_parallel: Callable[[Callable[[Move], None], list[Move]], Iterator[Move]]
     moves: list[Move] = field(default_factory=list)
 
@@ -109,24 +112,22 @@ class _Run:
         self.moves += self._new_wikis()
         check_names(self.moves)
 
-    def preview(self) -> dict[str, Any]:
+    def preview(self) -> Preview:
         losses: dict[str, list[str]] = {}
 
         def examine(move: Move) -> None:
             losses[move.name] = self.mover.losses(move)
 
         self._each(examine, [move for move in self.moves if move.result == "waiting"])
-        result = show_losses(losses, self.output)
-        if problems := [f"{move.name}: {move.problem}" for move in self.moves if move.code]:
-            raise CommandError(f"the dry run is incomplete:{some_of(problems)}")
-        return result
+        problems = [f"{move.name}: {move.problem}" for move in self.moves if move.code]
+        return Preview(losses, problems)
 
     def copy(self) -> None:
         """Wikis come last, because a new wiki is no more visible than its repository."""
         waiting = [move for move in self.moves if move.result == "waiting"]
         groups = [move for move in waiting if not move.wiki_of], [move for move in waiting if move.wiki_of]
         for count, move in enumerate((move for group in groups for move in self.in_parallel(self.mover.run, group)), start=1):
-            self.output.progress(f"[{count}/{len(waiting)}] {move.name}: {move.result}")
+            self.reporter.progress(f"[{count}/{len(waiting)}] {move.name}: {move.result}")
 
     def compare(self) -> None:
         self._each(self.mover.compare, [move for move in self.moves if move.report])
@@ -134,7 +135,7 @@ class _Run:
 
     def list_again(self) -> None:
         """Adds what the first list lacked. It is new or renamed, or a deletion has shifted the pages while they were read."""
-        now = {each.path: each for each in find(self.api, [self.naming.host], self.output)[1]}
+        now = {each.path: each for each in find(self.api, [self.naming.host], self.reporter)[1]}
         for move in self.moves:
             if move.wiki_of is None:
                 states.compare(move, now.pop(move.hosted.path, None))

@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 from fnmatch import fnmatchcase
 from typing import Any, Literal
 
-from node.command.output import Exit
+from node.client.errors import Exit
 from node.importing.hosts.hosted import HostedRepository
 from node.importing.hosts.listing import Host
 from node.importing.report import Report

@@ -9,7 +9,7 @@ and fails with the server's reason. Gitea lists a broken or migrating repository
 that GitLab shares with the owner belong to another owner, and are not listed.
 """
 
-from node.command.output import CommandError
+from node.client.errors import CommandError
 from node.importing.hosts.api import Response, SourceApi
 from node.importing.hosts.hosted import HostedRepository
 from node.importing.hosts.listing import GITEA, GITHUB

@@ -7,10 +7,10 @@ from typing import Any
 from msgspec import Struct
 
 from node.answers.repositories import Repository
+from node.client.progress import Reporter
 from node.client.records import record
+from node.client.repositories import path_of, repository_name
 from node.client.rest import get
-from node.command.output import Output
-from node.command.repo.repositories import path_of, repository_name
 from node.importing.hosts.api import SourceApi
 from node.importing.hosts.listing import GITEA, Host
 from node.importing.hosts.plan import Move
@@ -26,7 +26,7 @@ class _Topics(Struct):
     topics: tuple[str, ...] | None = None
 
 
-def copy(url: str, host: Host, api: SourceApi, move: Move, output: Output, *, prune: bool) -> bool:
+def copy(url: str, host: Host, api: SourceApi, move: Move, reporter: Reporter, *, prune: bool) -> bool:
     """Returns whether the topics have changed."""
     there, here = _at_source(host, api, move), _here(url, move)
     wanted = _storable(there)
@@ -43,7 +43,7 @@ def copy(url: str, host: Host, api: SourceApi, move: Move, output: Output, *, pr
     elif len(new) > TOPICS_MAX:
         move.fail(f"both sides together have more than {TOPICS_MAX} topics; replace them with --update --prune", "differs")
     else:
-        announce_losses(_deleting(here - new), output)
+        announce_losses(_deleting(here - new), reporter)
         set_settings(url, move.name, {"topics": sorted(new)})
         return True
     return False

@@ -9,7 +9,7 @@ from contextlib import suppress
 from itertools import product
 
 from node.catalog.wiki_edits import WIKI_SUFFIX
-from node.command.repo.repositories import each_listed, repository_name
+from node.client.repositories import each_listed, repository_name
 from node.importing.hosts.api import SourceApi
 from node.importing.hosts.hosted import HostedRepository
 from node.importing.hosts.listing import GITLAB, Host

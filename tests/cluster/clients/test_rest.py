@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from node.command.repo.repositories import next_page
+from node.client.repositories import next_page
 from node.config import Config
 from node.crypto.keys import Keyring, read_private
 from node.protocol.model.certificate import Certificate, SignedVote

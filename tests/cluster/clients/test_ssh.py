@@ -13,9 +13,9 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.hazmat.primitives.serialization import PrivateFormat
 
 from node.access.ssh_keys import fingerprint_of_line
-from node.command.local.home import write_private_text
-from node.command.output import Exit
+from node.client.errors import Exit
 from node.crypto.host_keys import new_pair, read_host_keys
+from node.storage.files import write_private_text
 from tests.support.cluster.harness import NODES, PATIENCE_S, Ran, Work, git, git_environment, run
 from tests.support.cluster.over_ssh import SshCluster
 from tests.support.processes import is_alive

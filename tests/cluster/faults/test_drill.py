@@ -10,7 +10,7 @@ from contextlib import closing
 import psutil
 import pytest
 
-from node.command.output import Exit
+from node.client.errors import Exit
 from tests.support.cluster.harness import NODES, PATIENCE_S, UP_TIMEOUT_S, Cluster, Work, free_port_range
 from tests.support.waiting import wait
 

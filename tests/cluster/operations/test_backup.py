@@ -12,17 +12,17 @@ from unittest.mock import patch
 
 import pytest
 
-from node.backup.backup import backup
 from node.backup.folder import Folder, file_of, files_of
 from node.backup.proof import saved_value
-from node.backup.restore import restore
 from node.backup.source import Source
-from node.backup.verify import verify
+from node.client.errors import CommandError, Exit
 from node.client.rest import acting_with, request
 from node.client.sending import pieces, ref_batches
+from node.command.backup.backup import backup
+from node.command.backup.restore import restore
+from node.command.backup.verify import verify
 from node.command.credential_store import CredentialStore
 from node.command.local.home import Home
-from node.command.output import CommandError, Exit
 from node.protocol.model.change import PackRef
 from node.protocol.model.ids import RefName, RepoId
 from node.protocol.model.register import Register

@@ -6,10 +6,10 @@ from contextlib import closing
 
 import pytest
 
+from node.client.errors import Exit
 from node.client.rest import acting_with
 from node.command.credential_store import CredentialStore
 from node.command.local.home import Home
-from node.command.output import Exit
 from tests.support.cluster.harness import Cluster, Work, git
 from tests.support.waiting import wait
 

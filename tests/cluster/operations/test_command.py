@@ -16,7 +16,7 @@ import pytest
 
 from broker.topology import OPERATOR
 from node.__main__ import main
-from node.command.output import Exit
+from node.client.errors import Exit
 from tests.support.cluster.harness import NODES, UP_TIMEOUT_S, Cluster, Ran, Work, free_port_range, run, timed, txns_of
 from tests.support.processes import is_alive
 from tests.support.waiting import wait

@@ -7,10 +7,10 @@ import sys
 import pytest
 
 from api.app import create_app
+from node.client.errors import CommandError
 from node.command.doctor.settings import open_to_network
 from node.command.local.home import BrokerChoice, Cluster, ClusterNode
 from node.command.local.migration import missing_in_compose, prepare_migration
-from node.command.output import CommandError
 from node.config import Config
 from node.peers.partition import Isolation
 from node.ports.errors import JournalRefused

@@ -6,7 +6,7 @@ import json
 import pytest
 
 from api.authorization import ROUTES, On
-from node.command.output import Exit
+from node.client.errors import Exit
 from tests.support.asgi import ask
 from tests.support.in_process.git_node import git
 from tests.support.in_process.names import Client, committed

@@ -7,7 +7,7 @@ import pytest
 
 from node.backup.folder import backup_file
 from node.backup.rebuild import Rebuild
-from node.command.output import CommandError, Exit
+from node.client.errors import CommandError, Exit
 from tests.integration.backup.rollbacks import operator, reasons
 
 pytestmark = pytest.mark.slow

@@ -7,13 +7,13 @@ import pytest
 
 from node.backup import backup as backing_up
 from node.backup import rebuild
-from node.backup.backup import backup
-from node.backup.restore import restore
+from node.client.errors import CommandError
 from node.client.rest import request
 from node.client.sending import pieces
+from node.command.backup.backup import backup
+from node.command.backup.restore import restore
 from node.command.doctor.incomplete import repositories_complete
 from node.command.local.home import ClusterNode
-from node.command.output import CommandError
 from node.command.repo.mirror import mirror
 from tests.support.fakes.command_cluster import Recorder
 from tests.support.in_process.operated import operated

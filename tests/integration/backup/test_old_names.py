@@ -2,9 +2,9 @@
 
 import pytest
 
-from node.backup.backup import backup
-from node.backup.restore import restore
 from node.client.rest import acting_with, request
+from node.command.backup.backup import backup
+from node.command.backup.restore import restore
 from node.protocol.model.names import RepositoryName
 from tests.support.fakes.command_cluster import Recorder
 from tests.support.in_process.operated import Operated, operated

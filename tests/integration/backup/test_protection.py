@@ -3,8 +3,8 @@
 import pytest
 
 from node.backup import rebuild
-from node.backup.backup import backup
-from node.backup.restore import restore
+from node.command.backup.backup import backup
+from node.command.backup.restore import restore
 from tests.support.fakes.command_cluster import Recorder
 from tests.support.in_process.operated import operated
 from tests.support.values.ssh import public_line

@@ -5,11 +5,11 @@ import shutil
 import pytest
 
 from node.backup import rebuild
-from node.backup.backup import backup
 from node.backup.folder import Folder
-from node.backup.restore import restore
+from node.client.errors import CommandError
 from node.client.rest import request
-from node.command.output import CommandError
+from node.command.backup.backup import backup
+from node.command.backup.restore import restore
 from tests.integration.backup.rollbacks import reasons
 from tests.support.fakes.command_cluster import Recorder
 from tests.support.in_process.operated import operated

@@ -8,8 +8,8 @@ from pathlib import Path
 
 import pytest
 
+from node.client.errors import CommandError
 from node.client.rest import Connection, NodeSilent, first_alive, get
-from node.command.output import CommandError
 from tests.support.in_process.front_end import serving
 
 

@@ -13,7 +13,9 @@ import pytest
 
 from node.__main__ import main
 from node.access.operators import credential
-from node.client import rest as client
+from node.client import rest
+from node.client.errors import CommandError, Exit
+from node.client.git import settings_environment
 from node.client.rest import acting_with
 from node.command import credential_store as wallet
 from node.command.cluster.selfcheck import run_git
@@ -21,7 +23,6 @@ from node.command.credential_store import CredentialStore
 from node.command.local import git_credentials
 from node.command.local.home import Home
 from node.command.local.init import init
-from node.command.output import CommandError, Exit
 from node.config import Config
 from node.crypto.keys import Keyring, read_private
 from node.protocol.model.ids import NodeId
@@ -165,8 +166,8 @@ def test_a_request_carries_the_secret_of_the_active_credential_store(home: Home)
     with answering(Server()) as server:
         server.answer("GET /livez", 200, {})
         with acting_with(Own()):
-            client.get(server.url, "/livez")
-        client.get(server.url, "/livez")
+            rest.get(server.url, "/livez")
+        rest.get(server.url, "/livez")
         assert [asked.headers.get("Authorization") for asked in server.asked] == [f"Bearer to {server.url}", None]
 
 
@@ -281,10 +282,10 @@ def test_a_foreign_credential_stored_by_git_is_discarded(running: Home) -> None:
 
 def test_applying_the_git_settings_to_the_environment_is_idempotent(running: Home) -> None:
     environ = {"GIT_CONFIG_COUNT": "1", "GIT_CONFIG_KEY_0": "user.name", "GIT_CONFIG_VALUE_0": "Ada"}
-    once = git_credentials.environment(git_credentials.settings(running), environ)
+    once = settings_environment(git_credentials.settings(running), environ)
     assert once["GIT_CONFIG_COUNT"] == "7"
     assert (once["GIT_CONFIG_KEY_0"], once["GIT_CONFIG_VALUE_1"]) == ("user.name", "")
-    assert git_credentials.environment(git_credentials.settings(running), once) == once
+    assert settings_environment(git_credentials.settings(running), once) == once
 
 
 def test_the_environment_is_printed_even_if_the_cluster_is_down(running: Home) -> None:

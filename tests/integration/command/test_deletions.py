@@ -4,7 +4,7 @@ import json
 import re
 from contextlib import asynccontextmanager
 
-from node.command.output import Exit
+from node.client.errors import Exit
 from node.protocol.features import Feature
 from node.protocol.levels import HIGHEST
 from node.protocol.model.names import RepositoryName

@@ -9,13 +9,13 @@ from functools import partial
 
 import pytest
 
-from node.backup.backup import backup
-from node.backup.verify import verify
 from node.client import records, store
+from node.client.errors import CommandError
 from node.client.rest import get
 from node.client.sending import ref_batches
 from node.command.access import transfer, users
-from node.command.output import CommandError
+from node.command.backup.backup import backup
+from node.command.backup.verify import verify
 from node.command.remote import login
 from node.command.repo import deletion, names
 from node.command.repo import repositories as repos

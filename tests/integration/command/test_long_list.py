@@ -30,7 +30,7 @@ LIMITS = {
     "node.service.repositories.snapshots.COPIES_PAGE": 3,
     "node.recovery.survey.EXAMINED_MAX": 2,
     "node.command.cluster.availability.HEALTHY_PAGES_MAX": 1,
-    "node.command.repo.repositories.LONG_PAGE": 2,
+    "node.client.repositories.LONG_PAGE": 2,
     "node.command.repo.repositories.LIST_MAX": 2,
     "node.command.recovery.verify.LONG_PAGE": 2,
     "node.client.disk_map.PAGE": 2,

@@ -8,13 +8,13 @@ import pytest
 
 from node.access.tokens import sha256_of
 from node.backup import rights
-from node.backup.backup import backup
-from node.backup.restore import restore
 from node.client import records
+from node.client.repositories import next_page
 from node.client.rest import get, request
 from node.command.access import groups, settings, tokens, transfer
+from node.command.backup.backup import backup
+from node.command.backup.restore import restore
 from node.command.output import Output
-from node.command.repo.repositories import next_page
 from tests.support.asgi import ask
 from tests.support.fakes.command_cluster import Recorder
 from tests.support.in_process.operated import operated

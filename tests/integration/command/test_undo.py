@@ -4,8 +4,8 @@ from itertools import count
 
 import pytest
 
+from node.client.errors import CommandError
 from node.client.rest import request
-from node.command.output import CommandError
 from node.command.repo import undo
 from node.service.write import undo as service
 from tests.support.fakes.command_cluster import Recorder

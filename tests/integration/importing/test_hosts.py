@@ -7,8 +7,8 @@ from typing import Any
 
 import pytest
 
-from node.command.local.git_credentials import environment
-from node.command.output import CommandError, Exit
+from node.client.errors import CommandError, Exit
+from node.client.git import settings_environment
 from node.importing.hosts.api import TRIES, SourceApi
 from node.importing.hosts.hosted import HostedRepository
 from node.importing.hosts.listing import GITEA, GITHUB, GITLAB, Host, find, hosts_for
@@ -206,7 +206,7 @@ def test_an_import_plan_refuses_invalid_or_colliding_names() -> None:
 
 
 def test_git_sends_the_token_only_to_the_source_server(tmp_path: Path) -> None:
-    settings = environment(git_settings(Host(GITEA, "https://127.0.0.1:1/git", "", "acme")), {})
+    settings = settings_environment(git_settings(Host(GITEA, "https://127.0.0.1:1/git", "", "acme")), {})
 
     def password_for(url: str) -> str:
         asked, token = f"url={url}\n".encode(), "\ufeffs$c\\nr%s\r\n"

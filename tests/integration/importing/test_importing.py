@@ -9,10 +9,10 @@ import pytest
 
 from api.git.pkt import FLUSH_PKT, pkt
 from node.client import repeats
+from node.client.errors import CommandError, Exit
 from node.client.push_report import PushFailed
 from node.client.rest import get
 from node.client.sending import ref_batches
-from node.command.output import CommandError, Exit
 from node.command.repo.imports import import_
 from node.importing import repository
 from node.importing.selection import select

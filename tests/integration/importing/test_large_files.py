@@ -5,8 +5,8 @@ import os
 
 import pytest
 
+from node.client.errors import CommandError
 from node.client.rest import get
-from node.command.output import CommandError
 from node.command.repo.imports import import_
 from node.command.repo.mirror import mirror
 from node.command.repo.mirror_files import Lack

@@ -4,9 +4,9 @@ import random
 
 import pytest
 
+from node.client.errors import CommandError
 from node.client.sending import ref_batches
 from node.client.sending.pieces import Sender, refs_of
-from node.command.output import CommandError
 from node.protocol.features import Feature
 from node.protocol.levels import HIGHEST
 from node.protocol.model.names import INCOMPLETE_PREFIXES

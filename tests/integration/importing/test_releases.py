@@ -8,7 +8,8 @@ from urllib.parse import quote
 
 import pytest
 
-from node.command.output import CommandError, Progress
+from node.client.errors import CommandError
+from node.client.progress import Progress
 from node.importing.hosts.api import TRIES, SourceApi
 from node.importing.hosts.mover import Mover
 from node.importing.hosts.releases.download import PIECE_BYTES, Download

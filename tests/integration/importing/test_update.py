@@ -4,10 +4,10 @@ import shutil
 
 import pytest
 
+from node.client.errors import CommandError, Exit
 from node.client.rest import NodeSilent, get
 from node.client.sending import ref_batches
 from node.client.sending.pieces import refs_of
-from node.command.output import CommandError, Exit
 from node.command.repo.imports import import_
 from node.command.repo.mirror import mirror
 from node.command.repo.names import rename

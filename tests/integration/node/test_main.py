@@ -13,13 +13,13 @@ import typer
 from structlog.testing import capture_logs
 
 import node.__main__ as command
+from node.client.errors import CommandError, Exit
 from node.command.commands import SECTIONS
 from node.command.doctor import disks, machine, nodes, running, settings
 from node.command.doctor.run import doctor
 from node.command.local import faults
 from node.command.local.home import ClusterNode, Home
 from node.command.local.init import init
-from node.command.output import CommandError, Exit
 from node.ports.errors import JournalRefused
 from tests.support.fakes.command_cluster import Recorder, base_port, fake_home
 from tests.support.values.certificates import certify

@@ -9,8 +9,8 @@ import time
 from itertools import count
 
 from node.command.local import processes
-from node.command.local.home import write_private_text
 from node.crypto.keys import public_text, read_private
+from node.storage.files import write_private_text
 from node.storage.node_list import DiskFolder, load_nodes
 
 SAVED_FILES = ("node.toml", "key.pem", "hook.key", "ssh.key", "ca.pem", "ca.key", "cert.pem", "tls.pem")

@@ -17,7 +17,7 @@ import typer.main
 from api.git.pkt import FLUSH_PKT, pkt
 from node.__main__ import main
 from node.access.packs import packed
-from node.client import rest as client
+from node.client import rest
 from node.command.credential_store import CredentialStore
 from node.command.local import processes
 from node.protocol.model.ids import ZERO_OID
@@ -170,7 +170,7 @@ class Deployment:
         A header that is given as ``None`` is not sent.
         """
         headers = {"Authorization": f"Bearer {self._operator(node)}", **(headers or {})}
-        connection = client.connection_to(node.url, client.TIMEOUT_S, verify=False)
+        connection = rest.connection_to(node.url, rest.TIMEOUT_S, verify=False)
         try:
             with suppress(OSError, HTTPException):
                 connection.request(method, path, body, {name: value for name, value in headers.items() if value is not None})

@@ -9,10 +9,10 @@ import shutil
 from contextlib import contextmanager
 from unittest.mock import patch
 
+from node.client.errors import Exit
 from node.command.credential_store import CredentialStore
 from node.command.local import processes
 from node.command.local.home import ClusterNode, Home
-from node.command.output import Exit
 from node.command.setup import service, setup
 from tests.longruns.accidents.deployment import Deployment, Result, Violation
 

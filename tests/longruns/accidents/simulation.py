@@ -26,8 +26,7 @@ from api.forwarding.upstream import Upstream
 from api.git import receive_pack
 from api.git.smart_http import SmartHttp
 from api.server import middleware
-from node.client import rest as client
-from node.client import trust
+from node.client import rest, trust
 from node.command.cluster import waiting
 from node.command.doctor import disks
 from node.command.doctor import machine as machine_checks
@@ -74,7 +73,7 @@ class Simulation:
             **{module: {"monotonic": self.loop.time} for module in (middleware, receive_pack, request_log)},
             # Waiting for a real program, such as git, must not advance the simulated time by however long that program takes.
             subprocess: {"time": SimpleNamespace(sleep=time.sleep)},
-            client: {"ThreadPoolExecutor": _SerialExecutor, "HTTPSConnection": _without_tls},
+            rest: {"ThreadPoolExecutor": _SerialExecutor, "HTTPSConnection": _without_tls},
             socket: {"create_connection": partial(_Socket, self)},
             processes: {"running": self._running, "start": self._start, "kill": self._kill, "stop": self._stop},
             link: {"_apply": self._apply_link},

@@ -6,7 +6,7 @@ import threading
 from contextlib import asynccontextmanager
 from urllib.parse import quote
 
-from node.command.local.git_credentials import environment
+from node.client.git import settings_environment
 from node.importing.hosts.api import SourceApi
 from tests.support.cluster.harness import Work
 from tests.support.fakes.canned_server import Server, answering
@@ -86,7 +86,7 @@ async def migration(folder, capsys, monkeypatch, product="gitea", **settings):
     monkeypatch.setattr(SourceApi, "pause", lambda *_: None)
     with answering(Server()) as host:
         (sources := folder / "sources").mkdir()
-        variables = environment([(f"url.{sources}/.insteadOf", f"{host.url}/acme/")], os.environ)
+        variables = settings_environment([(f"url.{sources}/.insteadOf", f"{host.url}/acme/")], os.environ)
         for name, value in (variables | {"GITQUORUM_SOURCE_TOKEN": "secret", "XDG_CACHE_HOME": str(folder / "cache")}).items():
             monkeypatch.setenv(name, value)
         async with site(folder / "site", **settings) as here, terminal(here, capsys) as shell:

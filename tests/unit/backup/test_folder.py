@@ -12,7 +12,7 @@ from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 from node.backup.folder import Backup, Damaged, Folder, Saved, backup_file, file_of, reading, writing
 from node.backup.proof import saved_value
 from node.backup.prune import remove_old
-from node.command.output import CommandError, Exit
+from node.client.errors import CommandError, Exit
 from node.crypto.keys import public_text
 from node.protocol.messages import HistoryEntry
 from node.protocol.model.certificate import Certificate, SignedVote, StatementKind

@@ -7,11 +7,11 @@ from pathlib import Path
 import pytest
 
 from node.backup.folder import Folder, backup_file
-from node.backup.prune import prune
-from node.backup.verify import verify
+from node.command.backup.prune import prune
+from node.command.backup.verify import verify
 from tests.support.fakes.command_cluster import Recorder
 
-RELEASES = Path(__file__).parents[3] / "compatibility" / "releases"
+RELEASES = Path(__file__).parents[2] / "compatibility" / "releases"
 
 
 @pytest.mark.parametrize("release", ["bc91165", "0252c061", "9500abfe", "7146d9fd", "1097801f"])

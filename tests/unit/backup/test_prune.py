@@ -9,9 +9,9 @@ import msgspec
 import pytest
 
 from node.backup.folder import Backup, Folder, OnlyCopy, Saved, backup_file, file_of, reading, writing
-from node.backup.prune import prune
-from node.backup.verify import verify
-from node.command.output import CommandError, Exit
+from node.client.errors import CommandError, Exit
+from node.command.backup.prune import prune
+from node.command.backup.verify import verify
 from tests.support.fakes.command_cluster import Recorder
 from tests.support.interruptions import killed_at_each_step
 from tests.unit.backup.test_folder import NAME, SIGNERS, snapshot

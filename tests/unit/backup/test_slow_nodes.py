@@ -7,9 +7,9 @@ from unittest.mock import AsyncMock, Mock
 
 import pytest
 
+from node.client.errors import CommandError
 from node.client.push_report import PushFailed
 from node.client.sending import ref_batches
-from node.command.output import CommandError
 from node.ports.errors import PeerUnreachable, ReadUnavailable, StorageError
 from node.protocol.model.ids import NodeId
 from node.protocol.model.quorum import VoterSet

@@ -7,12 +7,13 @@ from typing import Any
 import pytest
 
 from api.git.pkt import FLUSH_PKT, pkt
-from node.client import patient_response, repeats, writes
-from node.client import rest as client
+from node.client import patient_response, repeats, rest, writes
+from node.client.errors import Exit
+from node.client.progress import reporting_requests_to
 from node.client.records import change
 from node.client.rest import NodeSilent, request
 from node.client.sending.push import push
-from node.command.output import Exit
+from node.command.output import Output
 from node.command.repo import repositories as repos
 from node.protocol.timing import Timing
 from tests.support.exits import refused
@@ -23,6 +24,12 @@ READY = "GET /readyz?role=write"
 LOOKUP = "/transactions/tx-7?repo=a/b&base=0"
 UNKNOWN: Answer = (202, {}, {"Location": LOOKUP})
 DONE: Answer = (200, {"version": 1, "quorum": 2, "transaction_id": "tx-1", "committed_on": [], "changed": True}, {})
+
+
+@pytest.fixture(autouse=True)
+def printed_repeats():
+    with reporting_requests_to(Output()):
+        yield
 
 
 @pytest.fixture
@@ -82,7 +89,7 @@ def test_repeats_are_bounded_and_need_a_quorum(server: Server, readiness: int, a
 
 def test_a_probe_is_not_repeated(server: Server) -> None:
     asked = script(server, refusal("busy"), DONE)
-    assert (client.get(server.url, "/health", 3.0).status, len(asked)) == (503, 1)
+    assert (rest.get(server.url, "/health", 3.0).status, len(asked)) == (503, 1)
 
 
 @pytest.mark.parametrize(("outcome", "attempts"), [("aborted", 2), ("committed", 1)])
@@ -129,7 +136,7 @@ def test_a_push_to_a_busy_node_is_repeated(server: Server) -> None:
 def test_a_request_outlasts_its_timeout_only_while_the_node_is_alive(
     server: Server, monkeypatch: pytest.MonkeyPatch, is_alive: bool
 ) -> None:
-    monkeypatch.setattr(client, "TIMEOUT_S", 0.05)
+    monkeypatch.setattr(rest, "TIMEOUT_S", 0.05)
     probes, released = [], threading.Event()
 
     def probe(*_: object) -> bool:
@@ -138,7 +145,7 @@ def test_a_request_outlasts_its_timeout_only_while_the_node_is_alive(
             released.set()
         return is_alive
 
-    monkeypatch.setattr(client, "_is_alive", probe)
+    monkeypatch.setattr(rest, "_is_alive", probe)
     server.otherwise = lambda _: DONE if released.wait(30) else UNKNOWN
     if is_alive:
         assert request(server.url, "GET", "/slow", timeout_s=0.05).status == 200

@@ -8,8 +8,8 @@ from typing import Any
 
 import pytest
 
+from node.client.errors import CommandError
 from node.command.local.home import ClusterNode
-from node.command.output import CommandError
 from node.command.recovery import dataloss as command
 from node.command.recovery import journals
 from node.command.recovery.dataloss import Holding, Source, _read, _read_refs, _repository

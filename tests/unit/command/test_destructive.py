@@ -9,9 +9,9 @@ import sys
 import pytest
 
 from node.__main__ import main
+from node.client.errors import Exit
 from node.command.local.home import Home
 from node.command.local.init import init
-from node.command.output import Exit
 from tests.support.fakes.canned_server import Server, answering
 
 

@@ -2,8 +2,9 @@
 
 import pytest
 
+from node.client.errors import CommandError
 from node.client.rest import NodeAnswer
-from node.command.output import CommandError, Output
+from node.command.output import Output
 from node.command.repo import repositories as repos
 
 

@@ -9,8 +9,8 @@ import pytest
 
 from node.__main__ import main
 from node.client import store
+from node.client.errors import Exit
 from node.client.urls import may_share_token, node_url
-from node.command.output import Exit
 from tests.support.fakes.canned_server import Server, answering
 
 ADA = {"access": "tokens", "name": "ada/laptop", "account": "ada", "may": "write", "cluster_admin": False, "ends": None}

@@ -12,11 +12,12 @@ from node.backup.folder import Backup, Saved, backup_file, file_of, writing
 from node.backup.objects import objects_of
 from node.backup.proof import value_in
 from node.backup.prune import remove_old
-from node.backup.verify import verify
 from node.catalog.repositories import entry_tag
 from node.client.disk_map import DiskMap, TemporaryFileFailed
+from node.client.errors import CommandError
+from node.command.backup.verify import verify
 from node.command.local.home import ClusterNode
-from node.command.output import CommandError, Output, json_pieces
+from node.command.output import Output, json_pieces
 from node.command.recovery import dataloss
 from node.command.recovery.dataloss import Holding, Source
 from node.protocol.model.refs import Ref, RefTable

@@ -5,8 +5,9 @@ from typing import Any
 
 import pytest
 
+from node.client.errors import CommandError, Exit
 from node.client.rest import NodeAnswer
-from node.command.output import CommandError, Exit, Output
+from node.command.output import Output
 from node.command.recovery import repair as command
 from tests.support.exits import refused
 

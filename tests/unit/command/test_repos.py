@@ -7,11 +7,10 @@ from typing import Any
 
 import pytest
 
-from node.client import rest as client
-from node.client import writes
+from node.client import rest, writes
+from node.client.errors import Exit
 from node.command.cluster import transactions
 from node.command.local.sockets import free_ports
-from node.command.output import Exit
 from node.command.repo import deletion
 from node.command.repo import repositories as repos
 from tests.support.exits import refused
@@ -61,7 +60,7 @@ def test_a_write_that_a_proxy_gives_up_on_is_reported_as_unknown(server: Server,
 
 
 def test_an_unanswered_write_is_reported_as_unknown_not_failed(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(writes, "request", lambda *what, **how: client.request(*what, **how | {"timeout_s": 0.3}))
+    monkeypatch.setattr(writes, "request", lambda *what, **how: rest.request(*what, **how | {"timeout_s": 0.3}))
     with socket.create_server(("127.0.0.1", 0)) as silent:
         url = f"http://127.0.0.1:{silent.getsockname()[1]}"
         with refused(Exit.UNKNOWN, "outcome unknown: .* timed out"):
@@ -180,15 +179,15 @@ def test_tx_show_reports_a_bad_or_unknown_id(server: Server) -> None:
 def test_the_first_reachable_node_is_used(server: Server) -> None:
     server.answer("GET /livez", 200, {"status": "alive"})
     dead = f"http://127.0.0.1:{free_ports(1)[0]}"
-    assert client.first_alive([dead, server.url]) == server.url
+    assert rest.first_alive([dead, server.url]) == server.url
     with refused(Exit.UNAVAILABLE, "gitquorum up"):
-        client.first_alive([dead])
+        rest.first_alive([dead])
 
 
 def test_the_proxy_in_the_environment_is_ignored(server: Server, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("http_proxy", "http://127.0.0.1:9")
     server.answer("GET /livez", 200, {})
-    assert client.get(server.url, "/livez").ok
+    assert rest.get(server.url, "/livez").ok
 
 
 def test_the_owner_filter_is_applied_locally_if_the_node_does_not_support_it(server: Server) -> None:

@@ -20,6 +20,7 @@ from cryptography.hazmat.primitives.serialization import load_pem_private_key, l
 
 from node.__main__ import main
 from node.catalog.nodes import NodeRecord
+from node.client.errors import Exit
 from node.client.rest import NodeAnswer, NodeSilent
 from node.command.deploy.compose import FOLDER
 from node.command.deploy.helm import init_helm
@@ -28,7 +29,6 @@ from node.command.doctor.rotation import shared_keys as check_keys
 from node.command.local import authority, shared_keys
 from node.command.local.home import Home
 from node.command.local.init import init
-from node.command.output import Exit
 from node.command.rotation.rotate import Rotation
 from node.config import Config
 from node.crypto.hook_keys import HookKeys, decrypt_secret, encrypt_secret

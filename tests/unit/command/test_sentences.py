@@ -5,11 +5,11 @@ from unittest.mock import Mock
 import pytest
 
 from api.git.report_status import unknown_notice
+from node.client.errors import Exit
 from node.client.push_report import PushFailed
 from node.client.rest import NodeAnswer
 from node.command.cluster import nodes, removal
 from node.command.doctor.symptoms import Symptom
-from node.command.output import Exit
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.model.reasons import Reason
 

@@ -4,9 +4,10 @@ import json
 
 import pytest
 
+from node.client.errors import CommandError
 from node.client.rest import NodeAnswer
 from node.command.cluster import upgrade
-from node.command.output import CommandError, Output
+from node.command.output import Output
 from node.protocol.levels import HIGHEST
 from tests.support.fakes.command_cluster import Recorder
 

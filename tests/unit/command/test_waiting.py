@@ -6,9 +6,9 @@ from unittest.mock import Mock, patch
 
 import pytest
 
+from node.client.errors import Exit
 from node.client.rest import NodeAnswer
 from node.command.cluster import waiting
-from node.command.output import Exit
 from tests.support.exits import refused
 
 

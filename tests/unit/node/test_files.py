@@ -5,11 +5,11 @@ import json
 import pytest
 
 from node.__main__ import main
+from node.client.errors import CommandError, Exit
 from node.command.access import keys, transfer
 from node.command.local import shared_keys
 from node.command.local.home import Home
 from node.command.local.init import init, set_transport
-from node.command.output import CommandError, Exit
 from node.common.text.files import InvalidFile, decode, read_toml
 from node.config import Config
 from node.crypto.host_keys import read_host_keys

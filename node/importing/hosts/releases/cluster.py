@@ -11,12 +11,12 @@ import msgspec
 from msgspec import Struct
 
 from node.answers.repositories import Repository
+from node.client.errors import CommandError, Exit
 from node.client.repeats import Repeats
+from node.client.repositories import next_page, path_of, repository_name
 from node.client.rest import Connection, NodeAnswer, NodeSilent, authorization, get
+from node.client.uploads import SILENCE_S
 from node.client.writes import settled, write
-from node.command.lfs import SILENCE_S
-from node.command.output import CommandError, Exit
-from node.command.repo.repositories import next_page, path_of, repository_name
 from node.importing.hosts.releases.model import File, Release, Text, fingerprint
 from node.protocol.features import Feature
 from node.protocol.levels import LOWEST

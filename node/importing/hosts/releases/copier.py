@@ -14,10 +14,11 @@ from contextlib import contextmanager, nullcontext
 from pathlib import Path
 from typing import Any
 
+from node.client.errors import CommandError, Exit
+from node.client.progress import Progress, Reporter
 from node.client.sending.pieces import refs_of
-from node.command.lfs import PROGRESS_S
-from node.command.output import CommandError, Exit, Output, Progress, some
-from node.command.repo.repositories import counted
+from node.client.uploads import PROGRESS_S
+from node.client.wording import counted, some
 from node.importing.hosts.api import SourceApi
 from node.importing.hosts.listing import Host
 from node.importing.hosts.plan import Move
@@ -49,10 +50,10 @@ class Copier:
 
     _cluster: ClusterReleases
 
-    def __init__(self, url: str, host: Host, api: SourceApi, move: Move, job: Job, output: Output) -> None:
+    def __init__(self, url: str, host: Host, api: SourceApi, move: Move, job: Job, reporter: Reporter) -> None:
         self._url, self._host, self._api, self._move, self._job = url, host, api, move, job
-        self._progress = Progress(output, PROGRESS_S)
-        self._output = output
+        self._progress = Progress(reporter, PROGRESS_S)
+        self._reporter = reporter
         self._is_listed = False
         self._errors: list[str] = []
         self._kept: list[str] = []
@@ -143,7 +144,7 @@ class Copier:
     def _copy_all(self, releases: Releases) -> None:
         pairs, extra = paired(releases.all, self._cluster.read())
         if self._job.prune:
-            announce_losses(list(self._overwritten(pairs)), self._output)
+            announce_losses(list(self._overwritten(pairs)), self._reporter)
         own = {each.id for each in extra if not each.imported}
         keeps_latest = bool(own) and not self._job.prune and self._cluster.latest_id() in own
         if pairs and not self._cluster.keeps_origins:
@@ -167,7 +168,7 @@ class Copier:
             # A deletion at the source shifts the pages, so that one reading may miss a release that still exists.
             for each in self._lacking(self._read()):
                 if each in lacking:
-                    announce_losses([lacking[each]], self._output)
+                    announce_losses([lacking[each]], self._reporter)
                     self._cluster.delete(each)
 
     @contextmanager

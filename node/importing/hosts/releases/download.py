@@ -9,7 +9,9 @@ from http.client import HTTPResponse
 from pathlib import Path
 from urllib.parse import urljoin, urlsplit
 
-from node.command.output import CommandError, Progress, megabytes
+from node.client.errors import CommandError
+from node.client.progress import Progress
+from node.client.wording import megabytes
 from node.importing.hosts.api import REDIRECTS, Interrupted, Response, SourceApi, opened, origin_of, read
 from node.importing.hosts.releases.model import File, fingerprint
 

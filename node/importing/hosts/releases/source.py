@@ -11,7 +11,7 @@ from urllib.parse import quote
 
 from msgspec import Struct
 
-from node.command.repo.repositories import counted
+from node.client.wording import counted
 from node.common.text.asset_name import NAME_LENGTH_MAX, asset_name
 from node.importing.hosts.api import ListTooLong, Response, SourceApi
 from node.importing.hosts.hosted import HostedRepository

@@ -10,6 +10,7 @@ import pytest
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
 from node.catalog.nodes import NodeList, NodeRecord
+from node.client.errors import CommandError
 from node.command.cluster import nodes
 from node.command.deploy import join
 from node.command.deploy.compose import FOLDER, ComposeOptions, init_compose
@@ -19,7 +20,6 @@ from node.command.local.home import Home
 from node.command.local.init import init
 from node.command.local.up import UpOptions, up
 from node.command.observability.programs import for_prometheus
-from node.command.output import CommandError
 from node.common.text.files import read_toml
 from node.crypto.invitations import InvitationText, Welcome
 from node.crypto.keys import Keyring, public_text, read_private

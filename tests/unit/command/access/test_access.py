@@ -12,12 +12,14 @@ from hypothesis import strategies as st
 
 from node.access.edit import merged
 from node.client import records
+from node.client.errors import Exit
+from node.client.patches import difference
 from node.client.records import change
 from node.client.rest import NodeSilent, acting_with
 from node.command.access import departure, groups, jobs, links, log, protect, settings, tokens, transfer, users
 from node.command.access.departure import Choices
 from node.command.access.tokens import Holder, whose
-from node.command.output import Exit, Output
+from node.command.output import Output
 from tests.support.exits import refused
 from tests.support.fakes.access_node import AccessNode
 from tests.support.fakes.canned_server import answering
@@ -534,4 +536,4 @@ DOCUMENTS = st.dictionaries(st.sampled_from("abc"), VALUES, max_size=3)
 @hypothesis.settings(max_examples=50)
 @given(DOCUMENTS, DOCUMENTS)
 def test_applying_a_computed_patch_yields_the_target_document(before: Any, after: Any) -> None:
-    assert merged(before, transfer.difference(before, after)) == after
+    assert merged(before, difference(before, after)) == after

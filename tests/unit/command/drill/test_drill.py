@@ -15,6 +15,7 @@ from typing import Any
 import pytest
 
 from api.git.pkt import pkt
+from node.client.errors import CommandError, Exit
 from node.command.drill import doubts as drill_doubts
 from node.command.drill import drill
 from node.command.drill import round as drill_round
@@ -25,7 +26,6 @@ from node.command.drill.push import ZERO, Client, Fate, Pushed, commit, meaning
 from node.command.drill.round import DrillLimits, Round, run_round
 from node.command.drill.targets import Fault, Target, why_not
 from node.command.local.home import Home
-from node.command.output import CommandError, Exit
 from tests.support.exits import refused
 from tests.support.fakes.command_cluster import Recorder
 from tests.support.waiting import wait

@@ -8,11 +8,11 @@ from pathlib import Path
 
 import pytest
 
+from node.client.errors import CommandError, Exit
 from node.command.local import brokers, docker, sockets
 from node.command.local.home import BrokerChoice, Cluster, Home
 from node.command.local.init import init
 from node.command.local.rabbitmq import Endpoints, PrivateRabbitmq, RabbitmqRefused
-from node.command.output import CommandError, Exit
 from node.config import Config
 from tests.support.exits import refused
 from tests.support.fakes.command_cluster import Recorder

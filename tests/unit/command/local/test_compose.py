@@ -8,9 +8,9 @@ from pathlib import Path
 import pytest
 
 import node.__main__ as command
+from node.client.errors import CommandError, Exit
 from node.command.deploy.compose import FOLDER, IMAGE_UID, ComposeOptions, init_compose
 from node.command.deploy.env_file import read_env
-from node.command.output import CommandError, Exit
 from node.config import Config
 from node.crypto.keys import Keyring, read_private
 from node.protocol.model.ids import NodeId

@@ -12,9 +12,9 @@ from cryptography import x509
 
 from node import __version__
 from node.__main__ import main
+from node.client.errors import Exit
 from node.command.deploy import helm
 from node.command.deploy.machines import UNIT
-from node.command.output import Exit
 from node.crypto.keys import public_text, read_private
 from tests.longruns.kubernetes.chart import CHART
 from tests.support.fakes.command_cluster import Recorder

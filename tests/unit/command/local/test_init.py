@@ -5,9 +5,9 @@ from pathlib import Path
 
 import pytest
 
+from node.client.errors import CommandError, Exit
 from node.command.local.home import Home
 from node.command.local.init import init, set_transport
-from node.command.output import CommandError, Exit
 from node.common.text.files import read_toml
 from node.config import Config
 from node.crypto.keys import Keyring, read_private

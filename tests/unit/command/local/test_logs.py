@@ -7,10 +7,10 @@ from pathlib import Path
 import pytest
 
 from node.__main__ import main
+from node.client.errors import Exit
 from node.command.local.home import Cluster, Home
 from node.command.local.init import init
 from node.command.local.logs import NodeLog
-from node.command.output import Exit
 
 Captured = pytest.CaptureFixture[str]
 

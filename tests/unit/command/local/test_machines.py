@@ -10,10 +10,11 @@ from pathlib import Path
 import pytest
 
 import node.__main__ as command
+from node.client.errors import CommandError, Exit
 from node.command.deploy import machines
 from node.command.deploy.machines import init_machines
 from node.command.doctor.machine import installed_unit
-from node.command.output import CommandError, Exit, Output
+from node.command.output import Output
 from node.common.text.files import read_toml
 from node.config import Config
 from node.crypto.keys import Keyring, public_text, read_private

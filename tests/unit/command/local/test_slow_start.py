@@ -5,8 +5,8 @@ from types import SimpleNamespace
 
 import pytest
 
+from node.client.errors import Exit
 from node.command.local import up
-from node.command.output import Exit
 from tests.support.exits import refused
 
 NODES = (SimpleNamespace(id="node-1"),)

@@ -11,12 +11,13 @@ from pathlib import Path
 
 import pytest
 
+from node.client.errors import Exit
 from node.command import own_folder
 from node.command.deploy.machines import init_machines
 from node.command.doctor import disks
 from node.command.local import authority
 from node.command.machine_node import as_owner_of
-from node.command.output import Exit, Output
+from node.command.output import Output
 from node.command.setup import checks, service, setup, waiting
 from node.config import Config
 from node.crypto import tls

@@ -1,4 +1,4 @@
-"""The last report of ``repo import --all``, as JSON and as text."""
+"""The output of ``repo import --all`` and of ``repo import --dry-run``, as JSON and as text."""
 
 from collections import Counter
 from collections.abc import Mapping, Sequence
@@ -6,31 +6,25 @@ from typing import Any
 
 from rich.console import Group
 
-from node.command.output import table
-from node.command.repo.repositories import counted
-from node.importing.hosts.listing import GITEA, GITHUB, GITLAB, Host
-from node.importing.hosts.plan import Move
+from node.client.wording import counted
+from node.command.output import Output, table
+from node.command.previews import show_dry_run
+from node.importing import Move, OwnerOutcome
 
-_EVERYWHERE = ["permissions", "webhooks", "CI results", "packages", "switched-off wikis and issues"]
-NOT_COUNTED = {
-    GITHUB: [*_EVERYWHERE, "projects", "discussions", "gists"],
-    GITEA: [*_EVERYWHERE, "projects"],
-    GITLAB: [*_EVERYWHERE, "snippets", "epics", "group wikis", "projects shared from other groups"],
-}
 _COMPARED = {"refs": "equal refs", "large_files": "large files", "releases": "releases", "release_files": "release files"}
 
 
-def as_json(host: Host, owner: str, moves: Sequence[Move], *, saw_drafts: bool) -> dict[str, Any]:
+def as_json(outcome: OwnerOutcome) -> dict[str, Any]:
+    host = outcome.host
+    moves = outcome.moves
     kinds = dict.fromkeys(kind for move in moves for kind in sorted(move.left_behind))
-    reads_only = any(move.report and move.hosted.permissions and move.hosted.permissions.push is False for move in moves)
-    unseen = ["draft releases where the token may not write"] * (host.product != GITLAB and (reads_only or not saw_drafts))
     return {
         "source": f"{host.web}/{host.owner}",
         "host": host.product.lower(),
-        "owner": owner,
+        "owner": outcome.owner,
         "counts": dict(Counter(move.result for move in moves)),
         "left_behind": {kind: _total(kind, moves) for kind in kinds},
-        "not_counted": [*NOT_COUNTED[host.product], *unseen],
+        "not_counted": outcome.not_counted,
         "repositories": [move.as_json() for move in moves],
     }
 
@@ -61,3 +55,11 @@ def _left(kind: str, count: int, uncounted_in: Sequence[str]) -> str:
 def _equal(move: Move, what: str) -> str:
     found = (move.comparison or {}).get(what)
     return "{equal:,} of {source:,}".format(**found) if found else ""
+
+
+def show_losses(losses: Mapping[str, Sequence[str]], output: Output) -> dict[str, Any]:
+    """Ends a dry run. ``losses`` describes what ``--prune`` would do to each repository."""
+    result = {"losses": dict(sorted(losses.items()))}
+    statement = [f"{name}: --prune {line}" for name in sorted(losses) for line in losses[name]]
+    show_dry_run(result, statement or ["Found nothing that --prune deletes or overwrites."], output)
+    return result

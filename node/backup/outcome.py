@@ -1,0 +1,63 @@
+"""The result of making a backup, and the one rule for whether it counts as complete."""
+
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Literal
+
+from node.backup.folder import Backup, Folder
+from node.backup.losses import LOST
+from node.backup.prune import Pruned
+from node.backup.retention import Protected
+from node.client.errors import CommandError, Exit
+from node.protocol.model.ids import Digest, RepoId
+
+WhyLacking = Literal["unavailable", "never uploaded"]
+
+
+@dataclass(frozen=True, slots=True)
+class LackingFile:
+    repository: RepoId
+    sha256: Digest
+    path: str | None
+    reason: WhyLacking
+
+
+@dataclass(frozen=True, slots=True)
+class BackupOutcome:
+    path: Path
+    number: int
+    backup: Backup
+    packs_copied: int
+    large_files_copied: int
+    bytes_copied: int
+    pruned: Pruned
+    only_copies: list[Protected]
+    """What earlier backups have, and the cluster lacks."""
+    unfinished: list[RepoId]
+    """The repositories that were half restored or half imported."""
+    lacking_files: list[LackingFile]
+    incomplete: list[str]
+    """The repositories with large files that no node could send."""
+    unsearched: list[str]
+    """The repositories whose saved packs git could not read."""
+
+    def check(self) -> None:
+        """Raises ``CommandError`` if the backup lacks anything, or the cluster has lost changes."""
+        name = f"backup {self.number}"
+        folder = Folder(self.path).quoted
+        for copy in self.only_copies:
+            if copy.reason in LOST:
+                raise CommandError(
+                    f"saved {name}, but this cluster has lost changes to {copy.repository} "
+                    f"that are in backup {copy.number}; run: gitquorum restore {folder}",
+                    Exit.USAGE,
+                )
+        if self.backup.missed:
+            problem = f"{name} missed {len(self.backup.missed)} repositories"
+            raise CommandError(f"{problem}: run the backup again with another --node")
+        if self.incomplete:
+            problem = f"{name} lacks large files of {', '.join(self.incomplete)}"
+            raise CommandError(f"{problem}: see 'Lost files' in docs/use/large-files.md")
+        if self.unsearched:
+            problem = f"git cannot read {', '.join(self.unsearched)} in {name}"
+            raise CommandError(f"{problem}; run: gitquorum backup verify {folder}")

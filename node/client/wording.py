@@ -1,0 +1,22 @@
+"""Formats counts, sizes and lists for messages."""
+
+from collections.abc import Sequence
+
+SHOWN_MAX = 10
+
+
+def megabytes(size_bytes: int) -> str:
+    return f"{size_bytes / 1e6:.1f} MB"
+
+
+def some(items: Sequence[object]) -> str:
+    """Names the first few items, and counts the others."""
+    return ", ".join(map(str, items[:SHOWN_MAX])) + f" and {len(items) - SHOWN_MAX:,} more" * (len(items) > SHOWN_MAX)
+
+
+def counted(count: int, one: str, many: str = "") -> str:
+    return f"{count:,} {one if count == 1 else many or f'{one}s'}"
+
+
+def listed(left_out: Sequence[str]) -> list[str]:
+    return ["left out or changed:", *(f"  {line}" for line in left_out)] if left_out else []

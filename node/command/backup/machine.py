@@ -1,0 +1,57 @@
+"""What a backup needs from a node's machine: its shared keys, its user, and its schedule."""
+
+import time
+from contextlib import AbstractContextManager, nullcontext
+from pathlib import Path
+
+import msgspec
+from msgspec.structs import replace
+
+from node.client.errors import CommandError, Exit
+from node.command.local.home import Home
+from node.command.machine_node import MachineNode, as_owner_of
+from node.common.platform.operator_files import SCHEDULE, BackupSchedule, read_schedule
+from node.config import Config, Member
+from node.crypto.invitations import Welcome
+from node.crypto.keys import KeyRefused
+from node.membership.welcome import welcome
+from node.storage.files import fsync, write_private_text
+from node.storage.node_list import load_nodes
+
+
+def shared_by(config_file: Path) -> Welcome:
+    """Returns what a node would pass to a new one. That includes no node's own key. Raises ``CommandError``."""
+    try:
+        config = Config.from_file(config_file)
+        members = config.members
+        if listed := load_nodes(config.data_dir, config.private_key):
+            records = {node: listed.nodes[node] for node in listed.within(listed.home, "active", "gone")}
+            members = tuple(Member(id=node, url=each.url, public_keys=each.public_keys) for node, each in records.items())
+        return welcome(config, members)
+    except (OSError, KeyRefused) as error:
+        raise CommandError(f"the cluster's keys cannot be read: {error}") from error
+
+
+def keys_at(home: Home, url: str) -> Welcome:
+    if not (home.config.is_file() and home.has_node(url)):
+        raise CommandError("--with-keys needs a node's files, so run it on a machine of this cluster", Exit.USAGE)
+    with as_owner_of(home.folder):
+        return shared_by(home.config)
+
+
+def as_backup_owner(home: Home, backup: Path) -> AbstractContextManager[None]:
+    """Root writes as the service's user in that user's folder, because the nightly backup could not use root's files."""
+    is_services = isinstance(home, MachineNode) and backup.is_dir() and backup.stat().st_uid == home.folder.stat().st_uid
+    return as_owner_of(backup) if is_services else nullcontext()
+
+
+def save_schedule(node_folder: Path, schedule: BackupSchedule) -> None:
+    write_private_text(node_folder / SCHEDULE, msgspec.json.encode(schedule))
+    fsync(node_folder)
+
+
+def record_good_backup(home: Home, backup: Path) -> None:
+    """Records the time, if this is the folder of the machine's nightly backup."""
+    if (schedule := read_schedule(home.folder)) and schedule.folder == str(backup.resolve()):
+        with as_owner_of(home.folder):
+            save_schedule(home.folder, replace(schedule, good_at_s=int(time.time())))
