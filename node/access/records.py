@@ -18,6 +18,7 @@ from node.access.links import in_force, is_further, issuer_of
 from node.access.ref_patterns import check_pattern, is_plain
 from node.access.ssh_keys import Key
 from node.access.tokens import Token
+from node.access.transfers import Transfer
 from node.access.visibility import Visibility
 from node.protocol.features import Feature
 from node.protocol.model.ids import OwnerId, RefName, RepoId
@@ -238,6 +239,8 @@ class RepositoryRecord(_Strict, frozen=True):
         msgspec.Meta(max_length=LOST_FILES_MAX),
     ] = ()
     """The missing large files that an admin has marked as lost (``service/lfs/missing.py``)."""
+    transfer: Transfer | None = None
+    """The restore that has yet to write the saved settings. It grants and forbids nothing."""
     parts: Mapping[Literal["grants", "tokens"], Part] = {}
 
     def __post_init__(self) -> None:
@@ -337,6 +340,7 @@ def _features_of(record: Record | None) -> Iterator[tuple[Feature, str, object]]
         yield Feature.GITHUB_SETTINGS, "a topic", record.topics
         yield Feature.LFS_SETTINGS, "putting large files into archives", record.archive_lfs
         yield Feature.LFS_SETTINGS, "accepting the loss of large files", record.lost_files
+        yield Feature.TRANSFERS, "recording an unfinished restore", record.transfer
     if isinstance(record, Hook):
         yield Feature.HOOK_FORMATS, "a webhook format", record.format is not None
         yield Feature.GITHUB_SETTINGS, "choosing a webhook's secret", record.secret

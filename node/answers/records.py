@@ -50,6 +50,12 @@ class ShownDeletion(TypedDict, total=False):
     erased_ms: int
 
 
+class ShownTransfer(TypedDict):
+    kind: str
+    source: str
+    phase: str
+
+
 class ShownRecord(TypedDict, total=False):
     """A record of any kind. Only a repository's record has no ``kind``."""
 
@@ -82,6 +88,7 @@ class ShownRecord(TypedDict, total=False):
     jobs: dict[str, ShownJob]
     archive_lfs: bool
     lost_files: list[str]
+    transfer: ShownTransfer
 
     # A hook
     url: str

@@ -17,7 +17,7 @@ from node.answers.records import ShownRecord
 from node.backup.folder import Backup, Damaged, Folder, OnlyCopy, Reason
 from node.backup.identity import CONTINUING, Identity, Relation
 from node.backup.proof import value_of
-from node.backup.protection import is_interim
+from node.backup.protection import unfinished_restore
 from node.backup.remainder import remainder, wanted_of
 from node.backup.rights import Rights, saved_records
 from node.backup.source import Source
@@ -129,7 +129,9 @@ class Losses:
     def _is_finished(self, key: RepoId, backup: Backup, origin: RepoId) -> bool:
         """Whether the new backup has the repository ``key`` as a completely restored copy of ``origin``."""
         rest = remainder(self._source, wanted_of(self._folder, backup, origin), value_of(self._folder, self._made, key))
-        return not (rest.can_be_written(self._folder) or is_interim(self._records.get(self._made.key_of(key), {})))
+        digest = backup.repositories[origin].position.digest
+        record = self._records.get(self._made.key_of(key), {})
+        return unfinished_restore(digest, rest, self._folder, record) is None
 
     @cached_property
     def _records(self) -> Mapping[str, ShownRecord]:

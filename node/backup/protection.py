@@ -2,70 +2,114 @@
 and the settings for large files.
 
 These settings may forbid the restore's own pushes, so they are written after the refs. Until then, an interim record reserves
-the protected refs for admins. If the restore is interrupted, the next run recognizes the interim record and replaces it.
+the protected refs for admins. If the restore is interrupted, the next run recognizes the interim record by its ``transfer``
+field, and replaces it.
 """
 
 from collections.abc import Collection, Mapping
 
 from node.access.records import ROLES
-from node.answers.records import ShownRecord, ShownRule
+from node.access.transfers import Transfer
+from node.answers.records import ShownRecord, ShownRule, ShownTransfer
+from node.backup.folder import Folder
+from node.backup.remainder import Remainder
+from node.backup.source import Source
 from node.client.patches import as_stored, difference, rules_naming
-from node.client.records import change
+from node.client.records import Patch, change
+from node.protocol.features import Feature
 
 IN_PROGRESS = "Restore in progress"
+"""The description that users see meanwhile. Without ``Feature.TRANSFERS``, it is also the marker."""
 
 
-def is_interim(record: ShownRecord) -> bool:
-    return record.get("about") == IN_PROGRESS
+def unfinished_restore(digest: str, rest: Remainder, folder: Folder, record: ShownRecord) -> Transfer | None:
+    """Returns the state of a repository's restore from the position ``digest``, unless it has ended."""
+    if rest.can_be_written(folder):
+        return Transfer("restore", digest, "content")
+    if _is_interim(record):
+        return Transfer("restore", digest, "settings")
+    return None
+
+
+def _is_interim(record: ShownRecord) -> bool:
+    return "transfer" in record or record.get("about") == IN_PROGRESS
 
 
 class Protections:
     """Restores branch protection and related settings. Restored rules may refer only to roles and ``trusted`` names."""
 
     def __init__(
-        self, url: str, saved: Mapping[str, ShownRecord], present: Mapping[str, ShownRecord], trusted: Collection[str]
+        self, source: Source, saved: Mapping[str, ShownRecord], present: Mapping[str, ShownRecord], trusted: Collection[str]
     ) -> None:
-        self._url = url
+        self._source = source
         self._present = dict(present)
+        self._unfinished = {name for name, record in present.items() if _is_interim(record)}
         names = {*ROLES, *trusted}
         self._final = as_stored({name: _restrictions(record, names) for name, record in saved.items() if "/" in name})
 
-    def wrote(self, name: str) -> bool:
-        """Whether the cluster's record looks exactly as if a restore had written it."""
-        return bool(self._final.get(name)) and self._present.get(name) in (self._interim(name), self._final[name])
+    def record(self, name: str) -> ShownRecord:
+        return self._present.get(name, {})
 
-    def begin(self, name: str, *, created: bool) -> None:
-        """Must be called before the first push. Preserves any settings that an admin has changed since an earlier restore."""
+    def wrote(self, name: str) -> bool:
+        """Whether the cluster's record looks as if a restore had written it."""
+        record = self.record(name).copy()
+        if record.pop("transfer", None):
+            record["about"] = IN_PROGRESS  # an admin may have edited it
+        return bool(self._final.get(name)) and record in (self._interim(name), self._final[name])
+
+    def begin(self, name: str, digest: str, rest: Remainder, *, created: bool) -> None:
+        """Must be called before the first push. The settings follow the refs, so they are due as long
+        as refs remain. After that, a record without a marker is an admin's, and stays as it is."""
         if created:
             self._present.pop(name, None)
-        if self._final.get(name) and name not in self._present:
-            self._write(name, {}, self._interim(name))
+            self._unfinished.discard(name)
+        is_due = rest.refs or rest.temporary or name not in self._present
+        if name in self._unfinished or not (is_due and self._final.get(name)):
+            return
+        present = self.record(name)
+        interim = self._interim(name)
+        marked = interim | present
+        if "protect" in interim:
+            marked["protect"] = interim["protect"] | present.get("protect", {})
+        if Feature.TRANSFERS.allowed_at(self._source.level()):
+            marked["transfer"] = ShownTransfer(kind="restore", source=digest, phase="settings")
+        self._write(name, difference(present, marked))
+        self._present[name] = marked
+        self._unfinished.add(name)
 
     def inherits(self, name: str) -> bool:
         """Whether the repository's owner has rules. They spare a restore only while its repository is marked as incomplete."""
         owner = self._present.get(name.partition("/")[0], {})
         return bool(self._present.get(owner.get("renamed_to", ""), owner).get("protect"))
 
-    def is_unfinished(self, name: str) -> bool:
-        return is_interim(self._present.get(name, {}))
-
     def finish(self, name: str) -> None:
-        if self._final.get(name) and self.is_unfinished(name):
-            self._write(name, self._interim(name), self._final[name])
+        """Writes the saved settings. A description that an admin has set in the meantime stays."""
+        if name not in self._unfinished or not self._final.get(name):
+            return
+        present = self.record(name)
+        patch = difference(self._interim(name), self._final[name])
+        if present.get("about", IN_PROGRESS) != IN_PROGRESS:
+            patch.pop("about", None)
+        if "transfer" in present:
+            patch["transfer"] = None
+        self._write(name, patch)
+        self._present[name] = self._final[name]
+        self._unfinished.remove(name)
 
     def _interim(self, name: str) -> ShownRecord:
         rules = {pattern: ShownRule(push=["admin"]) for pattern in self._final[name].get("protect", ())}
         return {"about": IN_PROGRESS, "protect": rules} if rules else {"about": IN_PROGRESS}
 
-    def _write(self, name: str, before: ShownRecord, after: ShownRecord) -> None:
+    def _write(self, name: str, patch: Patch) -> None:
+        if not patch:
+            return
         change(
-            self._url,
-            {name: difference(before, after)},
+            self._source.url,
+            {name: patch},
             "its settings were not written",
             check_with=f"gitquorum repo show {name}",
             wikis=False,
         )
-        self._present[name] = after
 
 
 def _restrictions(record: ShownRecord, names: Collection[str]) -> ShownRecord:

@@ -24,6 +24,7 @@ from node.backup.identity import CONTINUING, Identity, Origin, Relation
 from node.backup.objects import lists_in, objects_of
 from node.backup.omissions import relations
 from node.backup.proof import value_of
+from node.backup.protection import unfinished_restore
 from node.backup.remainder import Remainder, remainder, temporary, wanted_of
 from node.backup.report import Order, Report
 from node.backup.retention import complete_copy
@@ -171,7 +172,8 @@ class Rebuild:
         if (origin := self._identity.origin(digest)) is None:
             return None
         rest = remainder(self._source, wanted_of(self._folder, self._folder.backup(origin.number), origin.repository), found)
-        return origin if rest.can_be_written(self._folder) or self._rights.protections.is_unfinished(name) else None
+        record = self._rights.protections.record(name)
+        return origin if unfinished_restore(digest, rest, self._folder, record) else None
 
     def _unfinished_at_backup(self, key: RepoId) -> Origin | None:
         """Returns the snapshot that a restore was still copying to the saved repository. It may have had no marker yet."""
@@ -207,7 +209,8 @@ class Rebuild:
                 break
             if self._source.creation(copy).restored_from == digest:
                 rest = remainder(self._source, wanted_of(self._folder, self._backup, key), copy)
-                if rest.can_be_written(self._folder) or self._rights.protections.is_unfinished(other):
+                record = self._rights.protections.record(other)
+                if unfinished_restore(digest, rest, self._folder, record):
                     break
                 self._report.left_out.append(f"{name}: it stays as it is; what backup {self._order.number} has is in {other}")
                 return
@@ -290,7 +293,8 @@ class Rebuild:
         with objects_of(self._folder, wanted) as objects:
             if created:
                 self._create(key, wanted)
-            self._rights.protections.begin(name, created=created)
+            digest = self._backup.repositories[key].position.digest
+            self._rights.protections.begin(name, digest, rest, created=created)
             sender = Sender(self._source.url, wanted.name, objects.path, self._reporter, purpose="restore")
             sender.missing_files = True  # the large files are uploaded after the refs
             if rest.refs and (size >= LARGE_BYTES or self._rights.protections.inherits(name)):

@@ -89,7 +89,7 @@ class Rights:
         self._keys_left_out = self._leave_out_taken_keys()
         living = [name for name, record in self._present.items() if record.get("kind") in ("user", "group")]
         certain = {name: record for name, record in self._wanted.items() if name not in self._unsure}
-        self.protections = Protections(source.url, certain, self._present, living if self._same or trust_names else ())
+        self.protections = Protections(source, certain, self._present, living if self._same or trust_names else ())
         self._begun = {name for name, record in self._present.items() if is_begun(record, self._wanted.get(name, {}))}
         """The long records of which an earlier restore attempt wrote only the first pieces."""
         written = hooks.for_new_cluster(self._wanted)

@@ -21,6 +21,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from node.access.records import ABOUT_MAX, SHORT_ABOUT_MAX
+from node.access.transfers import Transfer
 from node.answers.outcomes import Created, Edited
 from node.answers.repositories import PushLimits, Repository
 from node.client import trust
@@ -39,7 +40,7 @@ from node.importing.lfsconfig import redirects_in, warnings_about
 from node.importing.plan import Plan, plan
 from node.importing.pointers import Pointer, pointers_in, some_of
 from node.importing.report import Report, announce_losses, divergence
-from node.importing.resumption import check_related, check_resumable, check_same_import, is_half
+from node.importing.resumption import check_related, check_resumable, check_same_import, unfinished_transfer
 from node.importing.selection import Selection, select
 from node.importing.settings import set_settings, unarchived
 from node.importing.source import Remote, Settings, branch_in, download, shown
@@ -119,6 +120,8 @@ class _Import:
         self._limits = PushLimits()
         self._format = ObjectFormat.SHA1
         self._sender: Sender | None = None
+        self._earlier: Transfer | None = None
+        """What an earlier run has left unfinished."""
 
     def run(self) -> Report:
         was_kept, self._folder.keep = self._folder.keep, True  # if the source is unreachable, keep what was downloaded before
@@ -167,17 +170,19 @@ class _Import:
     def _existing_refs(self, selection: Selection, head: str | None) -> dict[str, str]:
         """Returns the refs of a pre-existing repository. Raises ``CommandError`` if the import must not modify it."""
         here = refs_of(self._url, self._name)
-        if is_half("restore", here):
+        self._earlier = unfinished_transfer(self._url, self._repository, here)
+        if self._earlier and self._earlier.kind == "restore":
             raise CommandError(f"{self._name} is half restored; run gitquorum restore again, or import into a new name")
         if not self._job.update:
             there = {str(recovered_ref(ref)): oid for ref, oid in selection.refs.items()}
-            check_resumable(self._url, self._repository, head, there, here)
+            if self._earlier is None:
+                check_resumable(self._url, self._repository, head, there, here)
             self._reporter.progress(f"{self._name} exists: continuing an earlier import")
         return here
 
     def _transfer(self, selection: Selection, head: str | None, here: Mapping[str, str]) -> Report:
         job, left_out = self._job, selection.left_out
-        live = _is_live(here)
+        live = bool(here) and self._earlier is None
         with nullcontext() if live else self._marked_if_slow():
             there = self._download_checked(selection, here)
             if job.public is False and self._created_version is None:
@@ -259,14 +264,14 @@ class _Import:
     def _download_checked(self, selection: Selection, here: Mapping[str, str]) -> dict[str, str]:
         """Like ``_download``, but raises ``CommandError`` if the source seems to be the wrong one."""
         job = self._job
-        live = _is_live(here)
+        live = bool(here) and self._earlier is None
         there = self._download(selection, here if live else {})
         if job.prune and live and not there:
             raise CommandError("the source has no refs, so --prune would delete everything; check the source")
         if live and job.update and not job.allow_unrelated:
             check_related(self._url, self._repository, self._source.url, self._local, there, here)
-        if here and not live and not job.allow_unrelated:
-            check_same_import(self._url, self._repository, self._source.url, self._local, here)
+        if self._earlier and not job.allow_unrelated:
+            check_same_import(self._earlier, self._repository, self._source.url, self._local, here)
         return there
 
     def _download(self, selection: Selection, here: Mapping[str, str]) -> dict[str, str]:
@@ -384,7 +389,3 @@ class _Import:
             return untouched and request(self._url, "DELETE", self._path + "?permanent=true" * has_trash).ok
         except (NodeSilent, CommandError):
             return False
-
-
-def _is_live(refs: Mapping[str, str]) -> bool:
-    return bool(refs) and not is_half("import", refs)

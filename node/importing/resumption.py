@@ -10,6 +10,7 @@ An update or a resumed import must not mix two projects. So the repository must 
 
 from collections.abc import Iterable, Mapping
 
+from node.access.transfers import Kind, Transfer
 from node.answers.history import Entry, HistoryAnswer, Submission
 from node.client.errors import CommandError
 from node.client.repositories import path_of
@@ -23,17 +24,26 @@ from node.protocol.model.object_format import ObjectFormat
 HISTORY_PAGE = 256
 
 
-def is_half(purpose: str, refs: Iterable[str]) -> bool:
-    """Whether the refs mark an unfinished operation. ``purpose`` is ``import`` or ``restore``."""
-    prefixes = tuple(f"{prefix}{purpose}/" for prefix in INCOMPLETE_PREFIXES)
+def unfinished_transfer(url: str, repository: RepositoryName, refs: Mapping[str, str]) -> Transfer | None:
+    """Returns the restore or import that has marked the repository with these refs as incomplete."""
+    if is_half("restore", refs):
+        return Transfer("restore", "", "content")
+    if is_half("import", refs):
+        return Transfer("import", _source_of(url, repository) or "", "content")
+    return None
+
+
+def is_half(kind: Kind, refs: Iterable[str]) -> bool:
+    """Whether the refs mark an unfinished operation."""
+    prefixes = tuple(f"{prefix}{kind}/" for prefix in INCOMPLETE_PREFIXES)
     return any(ref.startswith(prefixes) for ref in refs)
 
 
 def check_resumable(
     url: str, repository: RepositoryName, head: str | None, there: Mapping[str, str], here: Mapping[str, str]
 ) -> None:
-    """Raises ``CommandError`` unless the repository is recognized as an import of this source."""
-    if is_half("import", here) or here == there:
+    """Raises ``CommandError`` unless a repository without a marker is recognized as an import of this source."""
+    if here == there:
         return
     if head is not None and here.items() <= there.items():
         created, later = _changes(url, repository)
@@ -61,16 +71,16 @@ def check_related(
 
 
 def check_same_import(
-    url: str, repository: RepositoryName, source: str, local: LocalRepository, here: Mapping[str, str]
+    earlier: Transfer, repository: RepositoryName, source: str, local: LocalRepository, here: Mapping[str, str]
 ) -> None:
     """Raises ``CommandError`` if the unfinished import used another source, unless this source has every imported ref."""
-    if (earlier := _source_of(url, repository)) == source_digest(source):
+    if earlier.source == source_digest(source):
         return
     arrived = {oid for oid in here.values() if oid != ObjectFormat.of(oid).empty_tree}
     present = local.present(arrived)
     if present and all(oid in present for ref, oid in here.items() if not ref.startswith(TEMPORARY_PREFIXES)):
         return
-    if earlier or arrived:
+    if earlier.source or arrived:
         raise CommandError(
             "the repository holds an unfinished import of another source; finish that import, choose another name, "
             "add --allow-unrelated-histories if only the source's address has changed, "

@@ -4,7 +4,6 @@ from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 
 from node.access.visibility import Visibility
-from node.answers.access import RepositoryAccess
 from node.client.records import change, record
 from node.client.repositories import path_of, repository_name
 from node.client.rest import get
@@ -18,10 +17,13 @@ def set_settings(url: str, name: str, settings: Mapping[str, object]) -> None:
 
 
 def visibility_of(url: str, name: str) -> Visibility:
-    answer = get(url, f"{path_of(repository_name(name))}/access")
-    roles = answer.require("the repository exists already, and its settings cannot be read", RepositoryAccess)["access"]
-    readers = {role["who"] for role in roles}
-    return "public" if "everybody" in readers else "internal" if "all" in readers else "private"
+    repository = repository_name(name)
+    answer = get(url, f"{path_of(repository)}/access")
+    answer.require("the repository exists already, and its settings cannot be read")
+    settings = record(url, repository.key, entries=False)
+    if settings.get("public"):
+        return "public"
+    return "internal" if settings.get("internal") else "private"
 
 
 @contextmanager

@@ -1,8 +1,12 @@
 """A restored repository keeps its protection rules, and the restore lists everything that it omits."""
 
+from unittest.mock import Mock
+
 import pytest
 
-from node.backup import rebuild
+from node.access.records import RecordRefused, RepositoryRecord, check_level
+from node.access.transfers import Transfer
+from node.backup.source import Source
 from node.command.backup.backup import backup
 from node.command.backup.restore import restore
 from tests.support.fakes.command_cluster import Recorder
@@ -50,19 +54,51 @@ def test_a_partial_restore_keeps_protection_rules_but_omits_grants(node):
     assert WEB not in records(node), "an admin removed it after the restore"
 
 
-@pytest.mark.parametrize("step", ["Sender", "upload_all"])
-def test_an_interrupted_restore_keeps_the_protection_rules_and_can_be_resumed(node, monkeypatch, step):
-    def interrupt(*_, **__):
-        raise KeyboardInterrupt
+def interrupt_restore(node, folder, step):
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(f"node.backup.{step}", Mock(side_effect=KeyboardInterrupt))
+        with pytest.raises(KeyboardInterrupt):
+            restore(node.url, folder, Recorder(), only=[WEB])
 
+
+@pytest.mark.parametrize("level", [5, 6])
+@pytest.mark.parametrize("step", ["rebuild.Sender", "rebuild.upload_all"])
+def test_an_interrupted_restore_keeps_the_protection_rules_and_can_be_resumed(node, monkeypatch, step, level):
     node.do("DELETE", f"/repos/{WEB}")
     with monkeypatch.context() as patch:
-        patch.setattr(rebuild, step, interrupt)
-        with pytest.raises(KeyboardInterrupt):
-            restore(node.url, node.backup, Recorder(), only=[WEB])
+        patch.setattr(Source, "level", lambda _: level)
+        interrupt_restore(node, node.backup, step)
+    assert ("transfer" in records(node)[WEB]) == (level == 6)
     assert "protected: push needs admin" in push_as_bob(node)
     restore(node.url, node.backup, Recorder())
     assert records(node)[WEB] == KEPT
+
+
+@pytest.mark.parametrize(
+    ("step", "level"), [("protection.Protections.begin", 6), ("rebuild.upload_all", 6), ("rebuild.Sender", 5)]
+)
+def test_the_rerun_restores_the_rules_after_an_admin_has_edited_the_description(node, monkeypatch, step, level):
+    monkeypatch.setattr(Source, "level", lambda _: level)
+    node.do("DELETE", f"/repos/{WEB}")
+    interrupt_restore(node, node.backup, step)
+    node.do("PATCH", "/access", {WEB: {"about": "Back soon"}})
+    result = restore(node.url, node.backup, Recorder())
+    assert records(node)[WEB] == KEPT | {"about": "Back soon"}
+    assert f"{WEB}: description" in result["left_out"]
+
+
+def test_a_new_cluster_gets_the_accounts_after_an_admin_has_edited_the_description(node, tmp_path):
+    with operated(tmp_path) as new:
+        interrupt_restore(new, node.backup, "rebuild.upload_all")
+        new.do("PATCH", "/access", {WEB: {"about": "Back soon"}})
+        restore(new.url, node.backup, Recorder())
+        assert "ada" in records(new)
+
+
+def test_an_unfinished_restore_is_not_recorded_below_level_6():
+    record = RepositoryRecord(transfer=Transfer("restore", "0" * 64, "settings"))
+    with pytest.raises(RecordRefused, match="needs cluster level 6"):
+        check_level(record, 5)
 
 
 def test_a_restored_rule_grants_nothing_to_a_different_user_with_the_same_name(node, tmp_path):
