@@ -5,7 +5,7 @@ from copy import deepcopy
 from dataclasses import replace
 
 from tests.stateful.rules import backups, logins, refs, repositories, rule, settings, situation
-from tests.stateful.scenario import NoEffect, require
+from tests.stateful.scenario import NoEffect, require, require_equal
 from tests.support.interruptions import killed_before
 
 LIVE_MAX = 4
@@ -48,6 +48,24 @@ def restore_a_copy(s):
 
 @rule(4)
 def interrupt_restore(s):
+    _interrupt_restore(s)
+
+
+@rule(2)
+def describe_an_interrupted_restore(s):
+    """An admin edits the description before the rerun, which must still restore the saved rules."""
+    refs.with_commits(s)
+    for name in sorted(s.model.live):
+        settings.set_setting(s, name, "protect", deepcopy(settings.RULES))
+    name = _interrupt_restore(s, about="Back soon")
+    shown = s.read("/access")["records"].get(name, {})
+    if name in s.model.live:  # it may have been erased to stay within LIVE_MAX
+        require_equal(shown.get("protect", {}), settings.RULES, f"the restored rules of {name}")
+        require(shown.get("about") == "Back soon", f"the rerun has changed the description of {name}")
+        require("transfer" not in shown, f"the restore of {name} is still recorded as unfinished")
+
+
+def _interrupt_restore(s, about=""):
     """Kills the restore of an erased repository. Before the operator runs it again, the nightly backup may run."""
     s.attempt(refs.push_large_file if s.chance(0.6) else refs.push_commit)
     if backups.back_up(s).code:
@@ -69,11 +87,15 @@ def interrupt_restore(s):
         s.model.unfinished[new] = deepcopy(next(_saved_as(s, new)))
         s.backups.lost |= s.model.unfinished[new].writes
     require(name in s.model.unfinished, f"the restore has not begun with {name}")
+    if about:
+        s.must("PATCH", "/access", {name: {"about": about}})
+        s.model.unfinished[name].settings["about"] = about
     for _ in range(s.pick((0, 1, 1, 2))):
         backups.back_up(s, s.pick((1, 1, 1, 30)))
     restore_fully(s, *options)
     s.backups.left_out = []
     require(any(each.holds(repository) for each in s.model.live.values()), f"the rerun has not brought {name} back")
+    return name
 
 
 def restore_fully(s, *options):
