@@ -5,6 +5,8 @@
     synced       The change's files are durable. Until then, the journal keeps its small packs (F3). The syncs of small pushes
                  are deferred, so that many pushes share those of the folders and refs.
 
+This module applies changes and writes them out. ``syncer.py`` syncs them.
+
 The journal is authoritative, and the repository on disk follows it. Only objects may be written before their commit is in the
 journal (F1). As long as a change cannot be written, reads see the value on disk, which git can serve.
 
@@ -15,10 +17,9 @@ closed first, by writing new files and downloading packs if necessary. Until it 
 
 import asyncio
 from collections import deque
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
 from itertools import islice
-from math import inf
 from typing import Protocol
 
 import structlog
@@ -26,19 +27,20 @@ import structlog
 from node.common.backoff import Backoff
 from node.common.tasks import Tasks
 from node.common.timeouts import timeout_without_progress
-from node.ports.errors import DiskFailed, DiskFull, NodeError, OutOfResources, PermissionDenied, StorageError
+from node.common.waiters import Waiters
+from node.ports.errors import DiskFull, NodeError, OutOfResources, PermissionDenied, StorageError
 from node.ports.journal import Loaded
-from node.protocol.consensus.acceptor import AcceptorRecord, WriteVerdict
 from node.protocol.consensus.set_aside import Cause, SetAside
 from node.protocol.model.change import ADMINISTRATIVE, REPLACING, Change, ChangeKind
 from node.protocol.model.ids import RepoId
 from node.protocol.model.register import Register
 from node.protocol.model.table import SMALL_MAX
-from node.protocol.repack import size_of
 from node.protocol.timing import Timing
 from node.replica.alarms import Alarms
 from node.replica.parts import Storage
+from node.replica.pending_commits import PendingCommits, Writing
 from node.replica.rewrite import ObjectsMissing, write_register
+from node.replica.syncer import Syncer
 from node.replica.transfer.packs import Packs
 
 log = structlog.get_logger()
@@ -46,33 +48,10 @@ log = structlog.get_logger()
 RUN_MAX = 128
 """The maximum number of changes that are written out together."""
 
-SYNC_DELAY_S = 1.0
-"""The delay before changes are written out and synced."""
-SYNC_DELAY_SYNCS, SYNC_DELAY_S_MAX = 20, 10.0
-"""On a slow disk, the delay is as long as this many syncs, up to a limit. Most of the disk's time is then left for votes."""
-DEFERRED_DELAYS = 20
-"""A sync is deferred for at most this many delays. After 30 s, Linux writes the files back by itself. It may then forget an
-error before the sync can report it."""
-DEFERRED_PACKS_MAX, DEFERRED_BYTES_MAX = 32, 1024**2
-DEFERRED_REPOSITORIES_MAX = 64
-"""These limits bound the small packs that deferred syncs keep in the journal, and the replay after a crash."""
-SYNC_RETRY = Backoff(SYNC_DELAY_S, 60.0)
-
 APPLY_TRIES = 5
 APPLY_RETRY = Backoff(0.2, 5.0)
 """The pause before a failed write is retried. It doubles each time. After ``APPLY_TRIES`` disk errors, the replica is set
 aside. Retries are unlimited if the disk is full, or if a lost pack is unavailable from every reachable node."""
-
-
-Writing = asyncio.Future[tuple[WriteVerdict, AcceptorRecord]]
-
-
-def unwritten(commit: Writing) -> str:
-    """Given the finished journal write of a commit, return its error message, or "" if it succeeded."""
-    if (error := commit.exception()) is not None:
-        return str(error) or type(error).__name__
-    verdict, _ = commit.result()
-    return "" if verdict in (WriteVerdict.DONE, WriteVerdict.REPEATED) else f"the journal says {verdict.value}"
 
 
 class NotReady(NodeError):
@@ -93,13 +72,13 @@ class Applier:
     def __init__(self, storage: Storage, alarms: Alarms, replica: Owner, loaded: Loaded, packs: Packs, tasks: Tasks) -> None:
         self.register = self.disk_register = loaded.register
         """``register`` is the value that reads see. ``disk_register`` is the value that is written to disk."""
-        self.applied = self._disk_version = loaded.synced
+        self.applied = self.disk_version = loaded.synced
         """The versions of ``register`` and ``disk_register``. While there is a gap, they are lower than the registers' own."""
         self._gap = loaded.synced < loaded.register.position.version and not loaded.aside
         """Whether part of the loaded value may not be durable. This is false for a set-aside replica, which needs a repair."""
         self.deleted_at_version = 0
         """The version of the last known deletion. The packs of all changes up to it are gone everywhere, and are not needed."""
-        self._storage, self._alarms = storage, alarms
+        self._storage = storage
         self._repository = replica.repository
         self._packs = packs
         self._tasks = tasks
@@ -113,28 +92,18 @@ class Applier:
         """The version up to which changes must be written out without further delay."""
         self._objects = 0
         """The packs of all waiting changes up to this version are already on disk."""
-        self._pending_commits: deque[tuple[int, Writing]] = deque()
-        """The pending journal writes of commits, with their versions. These changes have already taken effect (J1)."""
-        self._changed: asyncio.Event | None = None
+        self._pending_commits = PendingCommits()
+        self._waiters = Waiters()
         self._disk = asyncio.Lock()
         """Held while the repository on disk is changed, or compared with ``disk_register``."""
         self._writing = self._paused = False
         self._refusals = 0
         """The number of consecutive failures to write out a change."""
-        self._denied = ""
         self._gave_up = False
         self._loaded = loaded.register
         """The value at the end of the gap."""
-        self._syncing = False
-        self._sync_wanted = False
-        """Whether the next sync may not be deferred."""
-        self._hurry = asyncio.Event()
-        self._unsynced_packs = self._unsynced_bytes = 0
-        self._rewrite_first = False
-        """Whether the last sync failed. If so, its changes are written again, into new files, before the next sync."""
-        self._synced = self._disk_version
-        """The last version that is known to be on stable storage."""
-        self._want(0)
+        self._syncer = Syncer(storage, alarms, self._repository, self, self._waiters, tasks)
+        self.want(0)
 
     @property
     def busy(self) -> bool:
@@ -142,7 +111,7 @@ class Applier:
 
     @property
     def synced(self) -> int:
-        return self._synced
+        return self._syncer.synced
 
     def packs_needed(self) -> set[str] | None:
         """Return the packs needed by the on-disk value and the waiting changes, or ``None`` while there is a gap (K4)."""
@@ -151,31 +120,28 @@ class Applier:
 
     def unwritten(self, version: int, commit: Writing) -> None:
         """Record that a commit is still being written to the journal. Call this before calling ``add`` for the same change."""
-        self._pending_commits.append((version, commit))
+        self._pending_commits.add(version, commit)
 
     def add(self, change: Change, after: Register) -> None:
         """Queue a committed change and the value that it produces. Call this in version order. Most writes are delayed for
         batching. Deletions, history from other nodes, and changes with a large pack or many refs are written at once."""
         self._waiting.append((change, after))
         version = after.position.version
-        accepted_here = self._pending_commits and self._pending_commits[-1][0] == version
+        accepted_here = self._pending_commits.ends_with(version)
         small = change.kind is not ChangeKind.DELETE and len(self._storage.store.inline(change.packs)) == len(change.packs)
         room = len(self._waiting) < RUN_MAX and change.update_count <= SMALL_MAX
         if not (accepted_here and small and room) or self._gap or self._refusals:
-            self._want(version)
-            self._sync_wanted = True
-        self._unsynced_packs += len(change.packs)
-        self._unsynced_bytes += sum(map(size_of, change.packs))
-        full = self._unsynced_packs >= DEFERRED_PACKS_MAX or self._unsynced_bytes >= DEFERRED_BYTES_MAX
-        self._sync_wanted |= full or change.kind is not ChangeKind.UPDATE
+            self.want(version)
+            self._syncer.forbid_deferral()
+        self._syncer.count(change)
         self._show()
-        self._sync_soon()
+        self._syncer.schedule()
 
     def skip_to(self, after: Register) -> None:
         """Skip to ``after``, which is already in the journal. This opens a gap, because the skipped packs may be gone."""
         self._gap, self._loaded = True, after
         self._show()
-        self._want(0)
+        self.want(0)
 
     @asynccontextmanager
     async def paused(self) -> AsyncIterator[Register | None]:
@@ -202,34 +168,27 @@ class Applier:
         if self.applied < version:
             with suppress(TimeoutError):
                 async with asyncio.timeout(timeout_s):
-                    await self._until(lambda: self.applied >= version or self._set_aside)
+                    await self._waiters.until(lambda: self.applied >= version or self._set_aside)
         return self.applied >= version
 
     async def write_out(self, version: int, timeout_s: float, *, patient: bool = False) -> bool:
         """Write out the changes up to ``version`` now, for git (F2). Return whether that was done within ``timeout_s``, which
         is extended while the disk is working on it. Only a ``patient`` caller keeps waiting after a write has failed."""
-        if self._disk_version < version:
-            self._want(version)
+        if self.disk_version < version:
+            self.want(version)
             with suppress(TimeoutError):
-                async with timeout_without_progress(timeout_s, Timing().limit_s, lambda: self._writing and not self._stuck):
-                    await self._until(
-                        lambda: self._disk_version >= version or not self.busy or (self._refusals > 0 and not patient)
+                async with timeout_without_progress(timeout_s, Timing().limit_s, lambda: self._writing and not self.stuck):
+                    await self._waiters.until(
+                        lambda: self.disk_version >= version or not self.busy or (self._refusals > 0 and not patient)
                     )
-        return self._disk_version >= version
+        return self.disk_version >= version
 
     async def sync(self, timeout_s: float) -> None:
-        """Write out and sync all changes now. Return when that is done or has been given up, or after ``timeout_s``."""
-        if self._syncing:
-            version, self._sync_wanted = self.applied, True
-            self._hurry.set()
-            self._notify()
-            with suppress(TimeoutError):
-                async with asyncio.timeout(timeout_s):
-                    await self._until(lambda: self._synced >= version or not self._syncing)
+        await self._syncer.sync_now(timeout_s)
 
     def write_out_soon(self) -> None:
         """Start writing out the waiting changes, because a git process will probably need them (F2)."""
-        self._want(self.applied)
+        self.want(self.applied)
 
     def write_out_objects_soon(self, timeout_s: float) -> None:
         """Start ``write_out_objects`` in the background, unless it has nothing to do or the disk is in use."""
@@ -241,11 +200,11 @@ class Applier:
         because the changes are already decided (F1). Return the last version whose objects are on disk."""
         if self._waiting and self._objects < (version := self._waiting[-1][1].position.version):
             with suppress(TimeoutError):
-                async with timeout_without_progress(timeout_s, Timing().limit_s, lambda: not self._stuck):
+                async with timeout_without_progress(timeout_s, Timing().limit_s, lambda: not self.stuck):
                     done = not (self._gap or self._refusals) and await self._write_small_packs()
                 if not done:
                     await self.write_out(version, timeout_s)
-        return max(self._objects, self._disk_version)
+        return max(self._objects, self.disk_version)
 
     async def _write_small_packs(self) -> bool:
         """Write the small packs of waiting changes to disk. Return False if that fails, or if the changes need a full write."""
@@ -268,13 +227,8 @@ class Applier:
                 self._objects = changes[-1].position.version
         return True
 
-    async def _until(self, holds: Callable[[], bool]) -> None:
-        while not holds():
-            self._changed = self._changed or asyncio.Event()
-            await self._changed.wait()
-
     @property
-    def _stuck(self) -> bool:
+    def stuck(self) -> bool:
         """Whether writing is held up by anything but the speed of the disk."""
         return bool(self._refusals or self._gap or self._paused)
 
@@ -284,29 +238,26 @@ class Applier:
             self.register = self._waiting[-1][1]
             self.applied = self.register.position.version
         else:
-            self.register, self.applied = self.disk_register, self._disk_version
-        self._notify()
+            self.register, self.applied = self.disk_register, self.disk_version
+        self._waiters.wake()
 
-    def _notify(self) -> None:
-        if self._changed is not None:
-            changed, self._changed = self._changed, None
-            changed.set()
-
-    def _want(self, version: int) -> None:
+    def want(self, version: int) -> None:
+        """Start writing out the changes up to ``version``, and any others that are due."""
         self._wanted = max(self._wanted, version)
-        if self._due and not (self._writing or self._gave_up):
+        if self.due and not (self._writing or self._gave_up):
             self._writing = True
             self._tasks.spawn(self._write_due())
 
     @property
-    def _due(self) -> bool:
+    def due(self) -> bool:
+        """Whether anything must be written out without further delay."""
         return self._gap or (bool(self._waiting) and self._waiting[0][1].position.version <= self._wanted)
 
     async def _write_due(self) -> None:
         """Write the due changes in order (V6). After a failure, retry them one at a time. Repeated failures set the replica
         aside. The journal is still intact, so the replay at the next start can restore the replica."""
         try:
-            while self._due:
+            while self.due:
                 try:
                     if self._refusals:
                         self._skip_replaced()
@@ -318,7 +269,7 @@ class Applier:
                         await (self._close_gap() if self._gap else self._write_run(self._next_run()))
                     self._refusals = 0
                     self._show()
-                    self._sync_soon()
+                    self._syncer.schedule()
                 except Exception as error:
                     self._refusals += 1
                     self._show()
@@ -336,27 +287,21 @@ class Applier:
             NotReady: the commit is not in the journal yet.
             StorageError: the commit will never be written.
         """
-        if any(version <= self._wanted and not commit.done() for version, commit in self._pending_commits):
+        unfinished = self._pending_commits.first_unfinished()
+        if unfinished is not None and unfinished <= self._wanted:
             try:
                 await self._storage.journal.flush()
             except StorageError as error:  # the journal keeps the commit queued, unless it has failed for good (J2)
                 raise NotReady(f"the commit is not in the journal: {error}") from error
-        while self._pending_commits and self._pending_commits[0][1].done() and not unwritten(self._pending_commits[0][1]):
-            self._pending_commits.popleft()
+        self._pending_commits.drop_written()
         if not self._next_run():
-            raise StorageError(f"the commit is not in the journal: {unwritten(self._pending_commits[0][1])}")
-
-    def _sync_soon(self) -> None:
-        """Schedule a sync, even while more changes are waiting: a long catch-up must not delay the sync until its end."""
-        if not self._syncing:
-            self._syncing = True
-            self._tasks.spawn(self._sync())
+            raise StorageError(f"the commit is not in the journal: {self._pending_commits.first_error()}")
 
     def _next_run(self) -> list[tuple[Change, Register]]:
         """The next changes that can be written out together. A batch never mixes a deletion with other changes."""
         run: list[tuple[Change, Register]] = []
         for change, after in islice(self._waiting, 1 if self._refusals else RUN_MAX):
-            if self._pending_commits and after.position.version >= self._pending_commits[0][0]:
+            if self._pending_commits.blocks(after.position.version):
                 break
             if run and (ChangeKind.DELETE in (change.kind, run[-1][0].kind) or self._gone(after) != self._gone(run[-1][1])):
                 break
@@ -369,7 +314,7 @@ class Applier:
 
     async def _refused(self, error: Exception, tries: int) -> bool:
         """Handle a failure to write out a change. Return True to give up. Otherwise pause, and return False to retry."""
-        version, ours = self._disk_version + 1, not isinstance(error, NodeError | OSError | ObjectsMissing)
+        version, ours = self.disk_version + 1, not isinstance(error, NodeError | OSError | ObjectsMissing)
         said = repr(error) if ours else str(error)
         log.error("change not applied", repository=self._repository, version=version, tries=tries, error=said, exc_info=ours)
         if self._storage.journal.failed and self._pending_commits:
@@ -377,7 +322,7 @@ class Applier:
         if isinstance(error, DiskFull | OutOfResources | NotReady | ObjectsMissing):
             pass  # space, memory, a peer or the journal is unavailable; the replica itself is fine
         elif isinstance(error, PermissionDenied):
-            self._report_denied(error)
+            self._syncer.report_denied(error)
         elif tries < APPLY_TRIES:
             self._storage.damage_signs.add(self.disk_register, f"version {version} cannot be applied: {said}")
         else:
@@ -386,12 +331,6 @@ class Applier:
             return True
         await asyncio.sleep(APPLY_RETRY.after_failures(tries))
         return False
-
-    def _report_denied(self, error: PermissionDenied) -> None:
-        """Records an alarm that lasts until the next sync. A repair can fix permissions only on files that the node owns."""
-        self._denied = str(error)
-        self._alarms.record(self._repository, self._denied)
-        self._storage.damage_signs.add(self.disk_register, f"a change cannot be applied: {error}")
 
     async def _stage_again(self) -> None:
         """Stage the next change's packs again after a failure. If they are gone from the stage, download them from a peer.
@@ -413,11 +352,9 @@ class Applier:
     def _skip_replaced(self) -> None:
         """Skip to a queued repack or garbage collection after a failed write. The packs that it replaces may be gone from every
         node."""
-        written = min(
-            (version for version, commit in self._pending_commits if not commit.done() or unwritten(commit)), default=inf
-        )
+        first_unwritten = self._pending_commits.first_unwritten()
         for change, after in self._waiting:
-            if change.kind in REPLACING and self._loaded.position.version < after.position.version < written:
+            if change.kind in REPLACING and self._loaded.position.version < after.position.version < first_unwritten:
                 self._gap, self._loaded = True, after
 
     async def _close_gap(self) -> None:
@@ -431,13 +368,13 @@ class Applier:
             self._skipped.append(self._waiting.popleft()[0])
         if not (self._deletion_pending() or (loaded.exists and self._gone(loaded))):
             try:
-                await write_register(self._storage.journal, self._storage.store, loaded, self._disk_version)
+                await write_register(self._storage.journal, self._storage.store, loaded, self.disk_version)
             except ObjectsMissing as error:
                 if problem := await self._packs.stage(error.packs, ()):
                     raise NotReady(problem) from error
-                await write_register(self._storage.journal, self._storage.store, loaded, self._disk_version)
-            self.disk_register, self._disk_version = loaded, loaded.position.version
-        self._sync_wanted = True
+                await write_register(self._storage.journal, self._storage.store, loaded, self.disk_version)
+            self.disk_register, self.disk_version = loaded, loaded.position.version
+        self._syncer.forbid_deferral()
         self._gap = self._loaded is not loaded  # another snapshot may have arrived meanwhile
         while self._skipped:
             await self._storage.store.discard(self._skipped.pop())
@@ -453,105 +390,41 @@ class Applier:
             await self._storage.store.apply(wanted, after, packs)
         for _ in changes:
             self._waiting.popleft()
-        self.disk_register, self._disk_version = after, after.position.version
+        self.disk_register, self.disk_version = after, after.position.version
 
-    async def _sync(self) -> None:
-        """Write out the waiting changes, sync them, then let the journal drop its copies of small packs.
+    # ------------------------------------------------------------ for the syncer
 
-        A failed fsync is never simply retried, because the retry would succeed without proving anything. If the disk fails,
-        this node stops voting until it restarts and replays. If the disk was full, everything since the last sync is rewritten.
-        """
-        try:
-            await self._sync_all()
-        finally:
-            self._syncing = False
-            self._storage.deferred_syncs.discard(self._repository)
-            self._notify()
+    @property
+    def last_waiting(self) -> int | None:
+        return self._waiting[-1][1].position.version if self._waiting else None
 
-    async def _wait_for_sync(self, pause_s: float) -> None:
-        """Wait until a sync is due. Meanwhile, write out the changes whose commits have reached the journal. A commit that is
-        still queued two delays later is flushed, which shows whether the disk is full."""
-        deferred, now = self._storage.deferred_syncs, asyncio.get_running_loop().time
-        due_at, earlier = now() + DEFERRED_DELAYS * SYNC_DELAY_S, deque([0, 0], maxlen=2)
-        while True:
-            delay_s = max(pause_s, min(SYNC_DELAY_SYNCS * self._storage.journal.write_delay_s, SYNC_DELAY_S_MAX))
-            with suppress(TimeoutError):
-                async with asyncio.timeout(delay_s):
-                    await self._hurry.wait()
-            crowded = self._repository not in deferred and len(deferred) >= DEFERRED_REPOSITORIES_MAX
-            if self._sync_wanted or self._rewrite_first or self._denied or self._stuck or crowded or now() >= due_at:
-                break
-            deferred.add(self._repository)
-            written = next((version - 1 for version, commit in self._pending_commits if not commit.done()), self.applied)
-            self._want(max(written, earlier[0]))
-            earlier.append(self.applied)
-            with suppress(TimeoutError):
-                async with asyncio.timeout_at(due_at - delay_s):
-                    await self._until(lambda: bool(self._waiting) or self._sync_wanted)
-        deferred.discard(self._repository)
-        self._hurry.clear()
-        self._sync_wanted, self._unsynced_packs, self._unsynced_bytes = False, 0, 0
+    @property
+    def journaled(self) -> int:
+        unfinished = self._pending_commits.first_unfinished()
+        return self.applied if unfinished is None else unfinished - 1
 
-    async def _sync_all(self) -> None:
-        pause_s = SYNC_DELAY_S
-        while True:
-            await self._wait_for_sync(pause_s)
-            if self._waiting:
-                with suppress(TimeoutError):
-                    async with asyncio.timeout(SYNC_DELAY_S):
-                        await self.write_out(self._waiting[-1][1].position.version, SYNC_DELAY_S)
-                self._sync_wanted |= self._due
-            if self._storage.journal.failed:
-                return  # the journal accepts no more writes; the next start replays it
-            if self._disk_version == self._synced and not self._rewrite_first:
-                return  # the next change that is written out schedules another sync
-            try:
-                if self._rewrite_first and not await self._rewrite():
-                    continue
-                version, register = self._disk_version, self.disk_register
-                if register.name and (said := await self._storage.store.sync(register.name)):
-                    self._storage.damage_signs.add(register, said)
-                await self._storage.journal.mark_synced(self._repository, version)
-            except DiskFailed as error:
-                log.error("sync failed", repository=self._repository, error=str(error))
-                self._storage.journal.fail(f"{self.disk_register.name} could not be made durable: {error}")
-                return
-            except ObjectsMissing as error:
-                log.error("sync failed", repository=self._repository, error=str(error))
-                self._reopen()
-                return
-            except Exception as error:
-                ours = not isinstance(error, NodeError | OSError)
-                log.error("sync failed", repository=self._repository, error=repr(error) if ours else str(error), exc_info=ours)
-                if isinstance(error, PermissionDenied):
-                    self._report_denied(error)
-                pause_s, self._rewrite_first = SYNC_RETRY.after(pause_s), True
-                continue
-            pause_s, self._rewrite_first, self._synced = SYNC_DELAY_S, False, version
-            self._notify()
-            if self._denied and not self._refusals:
-                self._alarms.withdraw(self._repository, self._denied)
-                self._denied = ""
-            if self._disk_version == version and not self._waiting:
-                return
+    @property
+    def failing(self) -> bool:
+        return self._refusals > 0
 
-    async def _rewrite(self) -> bool:
+    async def rewrite(self) -> bool:
         """Write all unsynced changes again, into new files. Return False if another write is in progress."""
         if self._writing:
             return False
         self._writing = True
         try:
             async with self._disk:
-                since = max(self._synced, self.disk_register.deleted_at_version)
+                since = max(self._syncer.synced, self.disk_register.deleted_at_version)
                 await write_register(self._storage.journal, self._storage.store, self.disk_register, since)
         finally:
             self._writing = False
-            self._want(0)
+            self.want(0)
         return True
 
-    def _reopen(self) -> None:
+    def reopen_gap(self) -> None:
         """Reopen the gap, so that objects that have vanished from this disk are downloaded again."""
         self._loaded = self._loaded if self._gap else self.disk_register
-        self._gap, self._disk_version, self._rewrite_first = True, self._synced, False
+        self._gap = True
+        self.disk_version = self._syncer.synced
         self._show()
-        self._want(0)
+        self.want(0)

@@ -27,9 +27,10 @@ from node.protocol.model.ids import Position, RepoId
 from node.protocol.model.register import Register
 from node.protocol.recovery.catch_up import Step
 from node.protocol.recovery.snapshot import Snapshot
-from node.replica.applier import Applier, Writing, unwritten
+from node.replica.applier import Applier
 from node.replica.messaging import Messaging
 from node.replica.parts import Environment, Storage
+from node.replica.pending_commits import Writing, unwritten
 from node.replica.transactions.recorder import Transactions
 
 log = structlog.get_logger()

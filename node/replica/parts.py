@@ -52,7 +52,7 @@ class Storage:
     skipped: asyncio.Event
     """Set when a snapshot has skipped history, to wake ``maintenance/repair/backfill.py``."""
     deferred_syncs: set[RepoId] = field(default_factory=set)
-    """The repositories that are deferring a sync (``applier.py``)."""
+    """The repositories that are deferring a sync (``syncer.py``)."""
 
 
 @dataclass(frozen=True, slots=True)

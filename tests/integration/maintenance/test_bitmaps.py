@@ -16,7 +16,7 @@ from node.ports.errors import PackRefused
 from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.model.ids import ZERO_OID, Oid, RefName
 from node.protocol.model.register import Register
-from node.replica import applier
+from node.replica import syncer
 from node.service.write.command import Command
 from node.storage.git.packs import repacker
 from node.storage.git.packs.multi_pack_index import beside_index, bitmap_of, has_valid_trailer, named_in_index
@@ -33,7 +33,7 @@ LARGE: dict[str, Any] = {"bitmap_objects": 600, "replaced_packs_keep_s": 0.05}
 
 @pytest.fixture(autouse=True)
 def _hurry(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(applier, "SYNC_DELAY_S", 0.02)
+    monkeypatch.setattr(syncer, "SYNC_DELAY_S", 0.02)
     monkeypatch.setattr(pack_scheduler, "TICK_S", 0.02)
     monkeypatch.setattr(obsolete_packs, "BITMAP_LATER_S", 0.02)
     monkeypatch.setattr(repacker, "NICE", 0)

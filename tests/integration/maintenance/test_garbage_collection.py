@@ -26,7 +26,7 @@ from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.model.change import ChangeKind, PackRef
 from node.protocol.model.ids import ZERO_OID, NodeId, Oid, RefName, RepoId
 from node.protocol.model.register import Register
-from node.replica import applier, catch_up
+from node.replica import catch_up, syncer
 from node.service.write.command import Command
 from node.storage.git.packs import repacker
 from node.storage.git.process import GitLimits
@@ -58,7 +58,7 @@ DAY_MS = 86_400_000
 
 @pytest.fixture(autouse=True)
 def _hurry(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(applier, "SYNC_DELAY_S", 0.02)
+    monkeypatch.setattr(syncer, "SYNC_DELAY_S", 0.02)
     monkeypatch.setattr(pack_scheduler, "TICK_S", 0.02)
     monkeypatch.setattr(pack_scheduler, "RETRY", Backoff(0.05, 3600.0))
     monkeypatch.setattr(repacker, "NICE", 0)  # at low priority, git would take seconds while other tests run

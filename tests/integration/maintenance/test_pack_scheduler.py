@@ -21,7 +21,7 @@ from node.protocol.messages import Commit, Stage, Vote
 from node.protocol.model.change import Change, ChangeKind, PackRef
 from node.protocol.model.ids import NodeId
 from node.protocol.model.register import Register
-from node.replica import applier
+from node.replica import syncer
 from node.storage.git.packs import repacker
 from tests.support.fakes.fakes import pack_of
 from tests.support.in_process import insides
@@ -38,7 +38,7 @@ SOON: dict[str, Any] = {"join_packs": 4, "replaced_packs_keep_s": 0.05}
 
 @pytest.fixture(autouse=True)
 def _hurry(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(applier, "SYNC_DELAY_S", 0.02)
+    monkeypatch.setattr(syncer, "SYNC_DELAY_S", 0.02)
     monkeypatch.setattr(pack_scheduler, "TICK_S", 0.02)
     monkeypatch.setattr(repacker, "NICE", 0)  # at low priority, git would take seconds while other tests run
 

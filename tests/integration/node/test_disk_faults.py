@@ -22,7 +22,7 @@ from node.protocol.model.ids import RefName
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.reasons import Reason
 from node.protocol.model.register import Register
-from node.replica.applier import DEFERRED_DELAYS, SYNC_DELAY_S
+from node.replica.syncer import DEFERRED_DELAYS, SYNC_DELAY_S
 from node.storage import files
 from node.storage.errors import refusal
 from node.storage.files import rewrite_all, write_all

@@ -17,7 +17,7 @@ from node.client.sending.local import LocalRepository
 from node.command.cluster import selfcheck
 from node.maintenance.housekeeping import obsolete_packs, pack_scheduler
 from node.protocol.model.object_format import ObjectFormat
-from node.replica import applier
+from node.replica import syncer
 from node.storage.git.layout import config_of
 from node.storage.git.packs import repacker
 from node.storage.git.packs.multi_pack_index import bitmap_of, named_in_index
@@ -70,7 +70,7 @@ def prepare_client(folder, name):
 
 @pytest.fixture
 def _quick_maintenance(monkeypatch):
-    for module, name in ((applier, "SYNC_DELAY_S"), (pack_scheduler, "TICK_S")):
+    for module, name in ((syncer, "SYNC_DELAY_S"), (pack_scheduler, "TICK_S")):
         monkeypatch.setattr(module, name, 0.05)
     monkeypatch.setattr(obsolete_packs, "BITMAP_LATER_S", 0.05)
     monkeypatch.setattr(repacker, "NICE", 0)

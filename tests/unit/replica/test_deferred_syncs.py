@@ -3,8 +3,8 @@
 import pytest
 
 from node.protocol.model.names import RepositoryName
-from node.replica import applier
-from node.replica.applier import DEFERRED_DELAYS, DEFERRED_PACKS_MAX, SYNC_DELAY_S
+from node.replica import syncer
+from node.replica.syncer import DEFERRED_DELAYS, DEFERRED_PACKS_MAX, SYNC_DELAY_S
 from tests.support.in_process.runtime import MAIN, NAME, A, B, InProcessCluster, cluster_with_repository, oid, simulated
 
 
@@ -32,7 +32,7 @@ async def test_small_pushes_are_written_out_soon_and_synced_together_later() -> 
 @simulated
 async def test_a_sync_is_not_deferred_beyond_the_limit_on(limit: str, monkeypatch: pytest.MonkeyPatch) -> None:
     if limit == "bytes":
-        monkeypatch.setattr(applier, "DEFERRED_BYTES_MAX", 1000)
+        monkeypatch.setattr(syncer, "DEFERRED_BYTES_MAX", 1000)
     async with cluster_with_repository(settle_s=3) as cluster:
         for number in range(1, DEFERRED_PACKS_MAX + 1 if limit == "packs" else 2):
             await cluster.push(A, number, number - 1, content=b"%d" % number * (1 if limit == "packs" else 1000))
@@ -42,7 +42,7 @@ async def test_a_sync_is_not_deferred_beyond_the_limit_on(limit: str, monkeypatc
 
 @simulated
 async def test_only_a_limited_number_of_repositories_defer_their_syncs(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(applier, "DEFERRED_REPOSITORIES_MAX", 2)
+    monkeypatch.setattr(syncer, "DEFERRED_REPOSITORIES_MAX", 2)
     names = [RepositoryName.parse(f"team/app-{number}") for number in range(5)]
     async with InProcessCluster() as cluster:
         for name in names:

@@ -12,7 +12,7 @@ from node.protocol.consensus.acceptor import CommitOp
 from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.messages import Commit, History, Message, Vote
 from node.protocol.model.ids import NodeId, Oid, RefName
-from node.replica.applier import DEFERRED_DELAYS, SYNC_DELAY_S
+from node.replica.syncer import DEFERRED_DELAYS, SYNC_DELAY_S
 from node.service.read.reads import Consistency
 from node.service.read.upload_pack import UploadPackRequest
 from node.storage.journal.group_commit import LINGER_S

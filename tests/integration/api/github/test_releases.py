@@ -19,7 +19,7 @@ from node.ports.errors import ArchiveRefused, EditRefused, QuotaExceeded, Reposi
 from node.protocol.features import Feature
 from node.protocol.model.metadata_refs import RELEASES_REF, feature_of, is_metadata
 from node.protocol.model.names import RepositoryName
-from node.replica import applier
+from node.replica import syncer
 from node.service.metadata import releases
 from node.service.read.reads import Consistency
 from node.storage.git.packs import repacker
@@ -113,7 +113,7 @@ async def test_a_release_is_drafted_published_edited_and_deleted(tmp_path):
 
 @pytest.mark.usefixtures("unpaced_queries")
 async def test_statuses_and_releases_survive_maintenance_and_a_restore(tmp_path, capsys, monkeypatch):
-    for module, name in (applier, "SYNC_DELAY_S"), (pack_scheduler, "TICK_S"):
+    for module, name in (syncer, "SYNC_DELAY_S"), (pack_scheduler, "TICK_S"):
         monkeypatch.setattr(module, name, 0.02)
     monkeypatch.setattr(repacker, "NICE", 0)
     monkeypatch.setattr(rebalancer, "PASS_S", 0.2)

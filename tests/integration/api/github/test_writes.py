@@ -13,7 +13,7 @@ from node.maintenance.housekeeping import pack_scheduler
 from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.object_format import ObjectFormat
-from node.replica import applier
+from node.replica import syncer
 from node.service.admin.access_edits import TokenRequest
 from node.service.read.reads import Consistency
 from node.storage.git.packs import repacker
@@ -268,7 +268,7 @@ async def test_an_idempotency_key_still_works_after_the_repository_is_renamed(tm
 
 
 async def test_unreferenced_objects_survive_sweeps_until_they_expire(tmp_path, monkeypatch):
-    for module, name in (applier, "SYNC_DELAY_S"), (pack_scheduler, "TICK_S"):
+    for module, name in (syncer, "SYNC_DELAY_S"), (pack_scheduler, "TICK_S"):
         monkeypatch.setattr(module, name, 0.02)
     monkeypatch.setattr(repacker, "NICE", 0)
     async with site(tmp_path, access="open", replaced_packs_keep_s=0.05) as here:
