@@ -8,6 +8,7 @@ from node.catalog.nodes import NODES_KEY, decode_nodes
 from node.catalog.repositories import CLUSTER_PREFIX, ENABLED, LIST_PREFIXES, Lists
 from node.protocol.model.change import Change, RefUpdate
 from node.protocol.model.ids import ZERO_OID, Oid
+from node.storage.journal import inspection
 
 
 def list_updates(change: Change) -> Iterator[RefUpdate]:
@@ -41,8 +42,7 @@ def _settings(key: str, blob: bytes | None) -> dict[str, str]:
 
 def elsewhere(db: sqlite3.Connection, lists: Lists) -> Iterator[str]:
     """Yields the ids of the listed repositories that have no history on this node. Deleted repositories are included."""
-    stored = "SELECT 1 FROM registers WHERE repository = ? AND version > 0"
-    return (key for key, entry in lists.entries.items() if entry.listing and not db.execute(stored, (key,)).fetchone())
+    return (key for key, entry in lists.entries.items() if entry.listing and not inspection.has_history(db, key))
 
 
 def owner_names(renames: Mapping[str, str], name: str) -> tuple[str, ...]:

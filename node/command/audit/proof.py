@@ -29,8 +29,8 @@ from node.ports.errors import JournalRefused
 from node.protocol.model.change import Change
 from node.protocol.model.ids import ZERO_OID, NodeId, Oid, Position, RefName
 from node.protocol.model.quorum import VoterSet
+from node.storage.journal import inspection
 from node.storage.journal.codec import read_certificate, read_change
-from node.storage.journal.tables.versions import all_packed
 
 
 @dataclass(frozen=True, slots=True)
@@ -70,10 +70,9 @@ class Proofs:
 
     def read_lists(self, db: sqlite3.Connection, read: ReadBlobs) -> None:
         """Reads the lists and the renames. Call this before ``changes``, as a change may precede its repository's entry."""
-        _unpack(db)
         oids: DiskMap[RefName, Oid] = DiskMap(Oid)
         owners: DiskMap[str, Oid] = DiskMap(Oid)
-        for row in self._checked(db, db.execute(_VERSIONS, (ACCESS_REPOSITORY.key,))):
+        for row in self._checked(db, inspection.changes_of(db, ACCESS_REPOSITORY.key)):
             for update in updates_of(row.change) if row.change and row.change.value else ():
                 if update.ref.startswith(OWNER_PREFIX):
                     owners[update.ref.removeprefix(OWNER_PREFIX)] = update.new
@@ -86,12 +85,11 @@ class Proofs:
 
     def changes(self, db: sqlite3.Connection) -> Iterator[Checked]:
         """Yields the changes in order of arrival, except that a change always follows its base. Memory use is constant."""
-        _unpack(db)
-        return self._checked(db, db.execute(_ORDER))
+        return self._checked(db, inspection.all_changes(db))
 
-    def _checked(self, db: sqlite3.Connection, places: Iterable[tuple[str, int]]) -> Iterator[Checked]:
+    def _checked(self, db: sqlite3.Connection, rows: Iterable[inspection.ChangeRow]) -> Iterator[Checked]:
         self._handed_to = DiskMap(VoterSet)
-        for repository, version, text, certificate in ((*place, *row) for place in places for row in db.execute(_ONE, place)):
+        for repository, version, text, certificate in rows:
             try:
                 change = read_change(text)
                 flaw = self._flaw(db, repository, version, change, certificate)
@@ -136,15 +134,15 @@ class Proofs:
                 ):
                     return "it has no certificate, and the later voters cannot prove it"
                 believed = [handover.new]
-            row = db.execute(_ONE, (change.repository, version)).fetchone()
+            row = inspection.change_at(db, change.repository, version)
             if row is None:
                 return "it has no certificate, and no later change proves it"
-            later = read_change(row[0])
+            later = read_change(row.change)
             if later.base != position:
                 return "it was edited: the next change has a different base"
             position = later.position
-            if row[1] is not None:
-                return self._unproven(position, change.repository, row[1], believed)
+            if row.certificate is not None:
+                return self._unproven(position, change.repository, row.certificate, believed)
         raise AssertionError("count() never ends")
 
     def _verify(self, node: NodeId, message: bytes, signature: bytes) -> bool:
@@ -153,33 +151,5 @@ class Proofs:
 
 def gaps(db: sqlite3.Connection) -> Iterator[Checked]:
     """Yields the repositories with missing changes. The changes in a damaged block of old history count as missing."""
-    _unpack(db)
-    for repository, version, there in db.execute(_GAPS):
+    for repository, version, there in inspection.gaps(db):
         yield Checked(repository, version, None, f"{version - there} of its {version} changes are missing")
-
-
-def _unpack(db: sqlite3.Connection) -> None:
-    """Creates the ``changes`` view over plain and compressed history (K7) if needed. SQLite backs it with a temporary file."""
-    if db.execute("SELECT 1 FROM sqlite_temp_schema WHERE name = 'changes'").fetchone():
-        return
-    db.execute("BEGIN")
-    db.execute(f"CREATE TEMP TABLE unpacked ({_COLUMNS})")
-    rows = ((row.sequence, row.repository, row.version, row.change, row.certificate) for row in all_packed(db))
-    db.executemany("INSERT INTO unpacked VALUES (?, ?, ?, ?, ?)", rows)
-    db.execute("CREATE INDEX temp.unpacked_by_version ON unpacked (repository, version, sequence)")
-    db.execute(f"CREATE TEMP VIEW changes AS SELECT {_COLUMNS} FROM history UNION ALL SELECT {_COLUMNS} FROM unpacked")
-    db.execute("COMMIT")
-
-
-_COLUMNS = "sequence, repository, version, change, certificate"
-_ORDER = """
-    SELECT repository, version FROM changes GROUP BY repository, version
-    ORDER BY MAX(MAX(sequence)) OVER (PARTITION BY repository ORDER BY version), repository, version"""
-"""Sorting by sequence alone would not do: a change that was downloaded late can have a lower sequence than its base."""
-_VERSIONS = "SELECT DISTINCT repository, version FROM changes WHERE repository = ? ORDER BY version"
-_ONE = "SELECT change, certificate FROM changes WHERE repository = ? AND version = ?"
-_GAPS = """
-    SELECT repository, MAX(newest) AS latest, SUM(there) AS found FROM (
-        SELECT repository, MAX(version) AS newest, COUNT(DISTINCT version) AS there FROM changes GROUP BY repository
-        UNION ALL SELECT repository, version, 0 FROM registers
-    ) GROUP BY repository HAVING found < latest ORDER BY repository"""

@@ -8,7 +8,7 @@ from node.command.local.home import Cluster
 from node.command.recovery.journals import copied
 from node.ports.errors import StorageError
 from node.protocol.recovery.epochs import MemberState
-from node.protocol.recovery.incarnations import FIRST
+from node.storage.journal import inspection
 from node.storage.journal.errors import check_pages
 from node.storage.journal.schema import FOLDER_NAME
 from node.storage.journal.startup.recovery import moved_aside
@@ -37,7 +37,7 @@ def _has_rejoined(data: Path) -> bool:
     """Whether the node has rejoined. If so, it has recovered its data from its peers and no longer needs the old journal."""
     try:
         with copied(data) as db:
-            return bool(db.execute("SELECT 1 FROM identity WHERE incarnation > ?", (FIRST,)).fetchone())
+            return inspection.has_rejoined(db)
     except _UNREADABLE:
         return False
 
@@ -48,6 +48,6 @@ def _repositories(data: Path, folder: Path) -> int:
         with copied(data, folder) as db:
             if check_pages(db, "quick_check") or read_member_record(db).state is not MemberState.MEMBER:
                 return 0
-            return int(db.execute("SELECT count(*) FROM registers WHERE present").fetchone()[0])
+            return inspection.count_repositories(db)
     except _UNREADABLE:
         return 0

@@ -8,6 +8,7 @@ from contextlib import closing, contextmanager, redirect_stdout
 from io import StringIO
 from pathlib import Path
 
+from node.storage.journal import inspection
 from node.storage.journal.schema import FILE_NAME, FOLDER_NAME, connect_reader, open_database
 from node.storage.journal.startup import file_check
 from node.storage.journal.startup.migration import OLD_FORMAT, stored_format
@@ -40,7 +41,7 @@ def copied(data: Path, kept_in: Path | None = None) -> Iterator[sqlite3.Connecti
 def _migrate(copy: Path) -> None:
     """Migrates the journal copy to the current format. A node that has not started since an upgrade still has old tables."""
     with closing(connect_reader(copy)) as db:
-        node, cluster = db.execute("SELECT node, cluster FROM identity").fetchone()
+        node, cluster = inspection.node_and_cluster(db)
     with redirect_stdout(StringIO()):  # keep the migration's log line out of the command's output
         open_database(copy.parents[1], node, cluster)[0].close()
 
