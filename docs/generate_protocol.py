@@ -11,6 +11,7 @@ from pathlib import Path
 from types import ModuleType
 from typing import TypeVar
 
+from node.membership import states as membership
 from node.protocol.consensus import coordinator_states, session
 from node.protocol.model.quorum import blocking, majority
 from node.protocol.recovery import rejoin_states
@@ -55,6 +56,20 @@ def quorums() -> str:
     return "\n".join(lines)
 
 
+def membership_behavior() -> str:
+    """Returns the table of what a node does in each state of its membership."""
+    lines = [
+        "| State | `standing` in `/health` | Serves repositories | A loss leads to `FLAGGING` |",
+        "|---|---|---|---|",
+    ]
+    for state in membership.State:
+        behavior = membership.BEHAVIOR[state]
+        serves = "yes" if behavior.serves else "no"
+        flags_loss = "yes" if behavior.flags_loss else "no"
+        lines.append(f"| `{state.name}` | `{behavior.standing}` | {serves} | {flags_loss} |")
+    return "\n".join(lines)
+
+
 def parts() -> dict[str, str]:
     """Every generated part by the name in its markers."""
     return {
@@ -65,6 +80,8 @@ def parts() -> dict[str, str]:
         "coordinator-states": members(coordinator_states.State, source_of(coordinator_states)),
         "voter": diagram(session.TRANSITIONS, session.Phase.ARRIVED, session.Phase.ANSWERED),
         "voter-phases": members(session.Phase, source_of(session)),
+        "membership-states": members(membership.State, source_of(membership)),
+        "membership-behavior": membership_behavior(),
         "rejoin": diagram(rejoin_states.TRANSITIONS, rejoin_states.RejoinStep.WAITING, rejoin_states.RejoinStep.DONE),
         "rejoin-steps": members(rejoin_states.RejoinStep, source_of(rejoin_states)),
     }

@@ -1,4 +1,4 @@
-"""Decides whether this node may serve repositories (R4). A node is a member, new, rejoining, or permanently stopped.
+"""Decides whether this node may serve repositories (R4). ``states.py`` has the table of its states.
 
 Other components read ``refusal``: the reason why the node refuses all requests, or an empty string. It depends on:
 
@@ -19,7 +19,7 @@ import math
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 from datetime import UTC, datetime
-from typing import Literal
+from functools import partial
 
 import structlog
 from msgspec import structs
@@ -27,6 +27,7 @@ from msgspec import structs
 from node.common.tasks import Tasks
 from node.membership.rejoin import Rejoining, grantors
 from node.membership.restorer import Restorer
+from node.membership.states import BEHAVIOR, Standing, State
 from node.membership.upgrade import Upgrade
 from node.membership.vouchers import Vouchers
 from node.ports.errors import RejoinRefused, StorageError, TransportError
@@ -62,7 +63,7 @@ CLUSTER_POLL_S = 0.1
 class View:
     """The node's membership state, as /health shows it."""
 
-    member_state: Literal["member", "new", "starting", "rejoining", "stopped"]
+    member_state: Standing
     reason: str = ""
     since_ms: int = 0
     waits_for: str = ""
@@ -99,11 +100,13 @@ class Membership:
         self._other_lists: dict[NodeId, tuple[NodeId, ...]] = {}
         """Peers whose ``members`` setting differs from this node's. A new node does not found a cluster with these peers."""
         self._peers_queried = False
-        self._losing = ""
-        """The reason for the rejoin flag that is being written, or an empty string."""
+        self._flagging = False
+        """Whether the rejoin flag is being written."""
+        self._flag_reason = ""
         self._before_learning = False
         """Whether the callback passed to ``lose`` has yet to finish. While this is true, even a manual rejoin is refused."""
-        self._stopped = ""
+        self._stopped = False
+        self._stop_reason = ""
         self.wants = "a new journal"
         """If the journal is gone, this text tells the operator what the node is waiting for."""
         self._deciding = False
@@ -120,52 +123,81 @@ class Membership:
     # ------------------------------------------------------------ queries from other components
 
     @property
+    def state(self) -> State:
+        recorded = self._epochs.member_record.state
+        if self._stopped:
+            state = State.STOPPED
+        elif self._storage.journal.gone:
+            state = State.JOURNAL_GONE
+        elif self._flagging:
+            state = State.FLAGGING
+        elif recorded is MemberState.REJOINING:
+            state = State.JOINING if self._was_added else State.REJOINING
+        elif not self._peers_queried:
+            state = State.STARTING
+        elif recorded is MemberState.NEW and self._cluster.nodes.joined:
+            state = State.AWAITING_LIST
+        elif recorded is MemberState.NEW:
+            state = State.MEMBERS_DIFFER if self._other_lists else State.FOUNDING
+        else:
+            state = State.MEMBER
+        return state
+
+    @property
+    def _was_added(self) -> bool:
+        """The journal's released format has no column for the code of the reason."""
+        return received(None, self._epochs.member_record.reason) is Reason.ADDED
+
+    @property
     def refusal(self) -> str:
         """Why this node refuses all requests for repositories, or an empty string."""
-        unsaid = self._losing or self._storage.journal.gone or self._stopped
-        if self._peers_queried and not unsaid and self._epochs.member_record.state is MemberState.MEMBER:
+        if BEHAVIOR[self.state].serves:
             return ""
         view = self.view()
         reason = f": {view.reason}" if view.reason else ""
         since = f" since {datetime.fromtimestamp(view.since_ms / 1000, UTC):%Y-%m-%d %H:%M:%S} UTC" if view.since_ms else ""
-        return f"this node is {view.member_state}{since}{reason}" + (
-            f"; it waits for {view.waits_for}" if view.waits_for else ""
-        )
+        waits = f"; it waits for {view.waits_for}" if view.waits_for else ""
+        return f"this node is {view.member_state}{since}{reason}{waits}"
 
     def view(self) -> View:
+        state = self.state
         record = self._epochs.member_record
-        if self._stopped:
-            return View("stopped", self._stopped)
-        if gone := self._storage.journal.gone:
-            return View("rejoining", gone, waits_for=self.wants)
-        if self._losing:
-            return View("rejoining", self._losing, waits_for="its own disk, to record that")
-        if record.state is MemberState.REJOINING:
-            waits_for = self._obstacle or (self._rejoining.waits_for if self._rejoining else "the rejoin to begin")
-            return View(
-                "new" if received(None, record.reason) is Reason.ADDED else "rejoining",
-                record.reason,
-                record.since_ms,
-                waits_for,
-            )
-        if not self._peers_queried:
-            return View("starting", "it is asking its peers for the last state that they saw of it")
-        if record.state is MemberState.NEW and self._cluster.nodes.joined:
-            return View("new", "it joins an existing cluster", waits_for="a member that has it in its list of nodes")
-        if record.state is MemberState.NEW and self._other_lists:
-            lists = ((self._env.config.me, self._env.config.voters.nodes), *self._other_lists.items())
-            reason = "; ".join(f"{node} has the members {', '.join(members)}" for node, members in lists)
-            return View("new", reason, waits_for="the same members in every node.toml")
-        if record.state is MemberState.NEW:
-            missing = [node for node in self._others if node not in self._heard]
-            others = [
-                node for node in self._others if node not in missing and self._heard[node][1].state is not MemberState.NEW
-            ]
-            waits_for = ", ".join((*missing, *(f"{node} ({self._heard[node][1].state.value})" for node in others)))
-            return View(
-                "new", "its cluster is not founded yet", waits_for=waits_for or "the answers of all members to a second round"
-            )
-        return View("member", since_ms=record.since_ms, waits_for=self.restorer.waits_for)
+        shown = partial(View, BEHAVIOR[state].standing)
+        match state:
+            case State.STOPPED:
+                return shown(self._stop_reason)
+            case State.JOURNAL_GONE:
+                return shown(self._storage.journal.gone, waits_for=self.wants)
+            case State.FLAGGING:
+                return shown(self._flag_reason, waits_for="its own disk, to record that")
+            case State.JOINING | State.REJOINING:
+                step = self._rejoining.waits_for if self._rejoining else "the rejoin to begin"
+                return shown(record.reason, record.since_ms, waits_for=self._obstacle or step)
+            case State.STARTING:
+                return shown("it is asking its peers for the last state that they saw of it")
+            case State.AWAITING_LIST:
+                waits_for = "a member that has it in its list of nodes"
+                return shown("it joins an existing cluster", waits_for=waits_for)
+            case State.MEMBERS_DIFFER:
+                return shown(self._member_lists(), waits_for="the same members in every node.toml")
+            case State.FOUNDING:
+                return shown("its cluster is not founded yet", waits_for=self._awaited_founders())
+            case State.MEMBER:
+                return shown(since_ms=record.since_ms, waits_for=self.restorer.waits_for)
+
+    def _member_lists(self) -> str:
+        config = self._env.config
+        lists = ((config.me, config.voters.nodes), *self._other_lists.items())
+        return "; ".join(f"{node} has the members {', '.join(members)}" for node, members in lists)
+
+    def _awaited_founders(self) -> str:
+        awaited: list[str] = [node for node in self._others if node not in self._heard]
+        for node in self._others:
+            if node in self._heard:
+                _, record = self._heard[node]
+                if record.state is not MemberState.NEW:
+                    awaited.append(f"{node} ({record.state.value})")
+        return ", ".join(awaited) or "the answers of all members to a second round"
 
     def on_heartbeat(self, peer: NodeId, message: Ping | Pong) -> None:
         """Handles a peer's heartbeat, which contains the peer's own state and the peer's view of this node."""
@@ -257,7 +289,12 @@ class Membership:
 
     def _consider(self) -> None:
         """Decides whether this node founds the cluster, or whether the cluster was already founded without this journal."""
-        if self._epochs.member_record.state is not MemberState.NEW or self._deciding or self._losing or not self._peers_queried:
+        if (
+            self._epochs.member_record.state is not MemberState.NEW
+            or self._deciding
+            or self._flagging
+            or not self._peers_queried
+        ):
             return
         nodes = self._cluster.nodes
         if self._other_lists or (nodes.joined and not (nodes.from_list and self._env.config.me in nodes.members)):
@@ -276,7 +313,7 @@ class Membership:
                 return
             await self.upgrade.found(first=first)
             await self._identity.join(verdict.founders)
-            if self._losing or self._epochs.member_record.state is not MemberState.NEW:
+            if self._flagging or self._epochs.member_record.state is not MemberState.NEW:
                 return
             if foreign(self._identity.founders, verdict.founders):
                 return
@@ -305,7 +342,7 @@ class Membership:
     # ------------------------------------------------------------ loss
 
     def _on_outdated(self, peer: NodeId, reason: str) -> None:
-        if not reason or self._losing or self._stopped or self._epochs.member_record.state is MemberState.REJOINING:
+        if not reason or self._flagging or self._stopped or self._epochs.member_record.state is MemberState.REJOINING:
             return
         if self._rejoined:
             self._stop(peer, reason)
@@ -321,38 +358,41 @@ class Membership:
 
     def _stop(self, peer: NodeId, reason: str) -> None:
         """Stops this node permanently. Otherwise two processes with the same identity would keep evicting each other."""
-        self._stopped = (
+        self._stop_for_good(
             f"it has rejoined once since its start, and {peer} says again that {reason}: "
             f"another process uses the identity {self._env.config.me} (then stop one of them), "
             "or this disk was rolled back again, or an operator accepted a loss; then restart this node, and it rejoins"
         )
-        log.error("stopped for good", reason=self._stopped)
-        self._tasks.spawn(self._end())
 
     def _stop_as_copy(self, peer: NodeId) -> None:
         self._cluster.peers.heartbeats.is_copy = True
         if self._stopped:
             return
-        self._stopped = (
+        self._stop_for_good(
             f"another process uses the identity {self._env.config.me}, and {peer} reaches that one at the node's URL: "
             "this process runs on a copy of its data; if it is meant to take over, stop the other one, and restart this one"
         )
-        log.error("stopped for good", reason=self._stopped)
+
+    def _stop_for_good(self, reason: str) -> None:
+        self._stopped = True
+        self._stop_reason = reason
+        log.error("stopped for good", reason=reason)
         self._tasks.spawn(self._end())
 
     async def _end(self) -> None:
         """Also leaves the broker, which would give this process half of the other one's messages."""
-        await self._storage.fence.engage(self._stopped)
+        await self._storage.fence.engage(self._stop_reason)
         await self.close()
         await self._cluster.peers.outbox.stop()
 
     def lose(self, reason: str, first: Callable[[], Awaitable[None]] | None = None) -> None:
         """Fences the node and starts a rejoin, because its promises may be lost. ``first`` runs after the flag is written and
         before any data is relearned. If the node is already rejoining, ``first`` does not run."""
-        rejoins = self._epochs.member_record.state is MemberState.REJOINING
-        if rejoins or self._losing or self._stopped or self._storage.journal.gone:
+        if not BEHAVIOR[self.state].flags_loss:
             return
-        self._losing, self._before_learning = reason, first is not None
+        self._flagging = True
+        self._flag_reason = reason
+        self._before_learning = first is not None
         if reason_of(reason) is not Reason.ADDED:
             log.error("this node must rejoin", reason=reason)
         self._tasks.spawn(self._save_flag(reason, first))
@@ -371,7 +411,8 @@ class Membership:
                 break
         if first is not None:
             await first()
-        self._losing, self._before_learning = "", False
+        self._flagging = False
+        self._before_learning = False
         if self._task is None:  # an operator may have started a rejoin meanwhile, and only one may run
             self._begin(None)
 
@@ -386,10 +427,10 @@ class Membership:
         """Describes what ``rejoin_from`` would do. Raises ``RejoinRefused``."""
         me, state = self._env.config.me, self._epochs.member_record.state
         if self._stopped:
-            raise RejoinRefused(self._stopped)
+            raise RejoinRefused(self._stop_reason)
         if gone := self._storage.journal.gone:
             raise RejoinRefused(f"{gone}; this node waits for {self.wants}")
-        member = state is MemberState.MEMBER and not self._losing
+        member = state is MemberState.MEMBER and not self._flagging
         if member and not self.restorer.left:
             raise RejoinRefused("this node is a member and has lost nothing; there is nothing to restore")
         if self._before_learning:
@@ -433,7 +474,7 @@ class Membership:
         async with self._operator_lock:
             self.plan(sources, accept_loss=True)
             log.warning("operator chose what to rejoin from", sources=sorted(sources))
-            if self._epochs.member_record.state is MemberState.MEMBER and not self._losing:
+            if self._epochs.member_record.state is MemberState.MEMBER and not self._flagging:
                 self.restorer.sources = sources
                 return
             if self._epochs.member_record.state is not MemberState.REJOINING:
@@ -460,7 +501,7 @@ class Membership:
             self._task = asyncio.create_task(self._run(sources))
 
     async def _run(self, sources: frozenset[NodeId] | None) -> None:
-        joining = received(None, self._epochs.member_record.reason) is Reason.ADDED
+        joining = self._was_added
         while not self._identity.founders:
             self._obstacle = "a heartbeat from a node of its cluster"
             await asyncio.sleep(CLUSTER_POLL_S)
