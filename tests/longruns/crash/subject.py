@@ -36,7 +36,7 @@ from node.protocol.model.ids import ZERO_OID, NodeId, RefName, RepoId
 from node.protocol.model.names import RepositoryName
 from node.protocol.recovery.epochs import MemberState
 from node.protocol.recovery.snapshot import Snapshot
-from node.replica import applier
+from node.replica import applier, syncer
 from node.replica.host import ReplicaHost
 from node.runtime import Adapters, Runtime
 from node.service.write.command import Command
@@ -57,8 +57,12 @@ Tell = Callable[..., None]
 
 LINGER_S = 0.002
 LIMITS = GitLimits(free_bytes_min=0, warm_max=0)
-HURRY = {"SYNC_DELAY_S": 0.01, "APPLY_RETRY": Backoff(0.1, 0.1), "SYNC_RETRY": Backoff(0.01, 0.1)}
-"""Shorter pauses for the applier, in seconds. They save time, because the tests start the node thousands of times."""
+HURRY = (
+    (applier, "APPLY_RETRY", Backoff(0.1, 0.1)),
+    (syncer, "SYNC_DELAY_S", 0.01),
+    (syncer, "SYNC_RETRY", Backoff(0.01, 0.1)),
+)
+"""Shorter pauses for writing, in seconds. They save time, because the tests start the node thousands of times."""
 
 PATIENCE_S, HINDERED_S = 30.0, 3.0
 """``PATIENCE_S`` limits waits that must succeed. ``HINDERED_S`` limits waits that a fault may block; no check depends on it."""
@@ -66,8 +70,8 @@ PATIENCE_S, HINDERED_S = 30.0, 3.0
 
 def hurry() -> None:
     """Shortens the pauses for the whole process. Tests that run in a shared process must patch the constants instead."""
-    for name, value in HURRY.items():
-        setattr(applier, name, value)
+    for module, name, value in HURRY:
+        setattr(module, name, value)
     repacker.NICE = 0
     pack_scheduler.TICK_S = 3600.0  # the script triggers these steps itself
     obsolete_packs.SYNC_S = 3.0

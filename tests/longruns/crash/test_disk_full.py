@@ -10,7 +10,6 @@ import pytest
 
 from node.protocol.messages import Prepare, Vote, VoteKind
 from node.protocol.model.ids import Ballot, RefName
-from node.replica import applier
 from node.service.read.reads import Consistency
 from tests.longruns.crash import checks, ext4
 from tests.longruns.crash.scripts import Script, _learned_creation
@@ -69,8 +68,8 @@ class Filler:
 
 @pytest.fixture(autouse=True)
 def _hurry(monkeypatch: pytest.MonkeyPatch) -> None:
-    for name, value in HURRY.items():
-        monkeypatch.setattr(applier, name, value)
+    for module, name, value in HURRY:
+        monkeypatch.setattr(module, name, value)
 
 
 @pytest.fixture
