@@ -14,6 +14,7 @@ class Peer(TypedDict):
     url: str
     state: Annotated[str, "alive or suspected"]
     reason: str
+    code: Code
     last_seen_s: Annotated[float | None, "Seconds since it last answered."]
 
 
@@ -113,6 +114,7 @@ class Health(Pulse, total=False):
     quorum: Annotated[int, Default(0), "The number of yes votes that a change needs."]
     voters: Annotated[list[str], Default([])]
     problem: Annotated[str, Default("")]
+    problem_code: Code
     standing: Annotated[
         Literal["member", "new", "starting", "rejoining", "stopped"],
         Default("member"),

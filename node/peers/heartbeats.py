@@ -44,6 +44,7 @@ from node.ports.transport import Direct
 from node.protocol.levels import Levels
 from node.protocol.messages import Ping, Pong
 from node.protocol.model.ids import NodeId
+from node.protocol.model.reasons import Reason
 from node.protocol.reads.staleness import Instant
 from node.protocol.recovery.epochs import MemberState
 from node.protocol.recovery.incarnations import newest
@@ -469,7 +470,7 @@ class Heartbeats:
         peer.round_trips_s.append(peer.last_seen_at - began_at)
         if pong.member_record is not None and pong.member_record.state is not MemberState.MEMBER:
             self._stop_querying(peer)
-            self._suspect(peer, f"it is {pong.member_record.state.value}")
+            self._suspect(peer, Reason.NO_MEMBER.worded(f"it is {pong.member_record.state.value}"))
         elif not (pong.transport_up or pong.http_fallback):
             self._suspect(peer, "its broker connection is down")
         elif peer.suspected:

@@ -9,7 +9,6 @@ Two sets define which nodes to skip. This node does not wait for a ``suspected``
 """
 
 import asyncio
-import re
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Collection, Iterator
 from contextlib import aclosing, asynccontextmanager, contextmanager, suppress
 from dataclasses import replace
@@ -223,8 +222,8 @@ class Peers:
         gone = sorted(self.suspected.intersection(voters))
         if (alive := len(voters) - len(gone)) >= quorum:
             return ""
-        named = ", ".join(f"{node} unreachable" for node in gone)
-        return self.explain(f"quorum not reachable ({alive}/{quorum}): {named}; nothing was sent")
+        named = ", ".join(map(self.describe_unreachable, gone))
+        return f"quorum not reachable ({alive}/{quorum}): {named}; nothing was sent"
 
     def declined(self, node: NodeId) -> None:
         """Records that a peer has not stored a write's data. Slow peers that the quorum now needs are no longer suspected."""
@@ -237,18 +236,22 @@ class Peers:
         skipped -= {node}
         return node
 
-    def explain(self, refusal: str) -> str:
-        """If a refusal message calls a peer unreachable although the peer answers heartbeats, adds the real cause."""
+    def describe_unreachable(self, node: NodeId) -> str:
+        cause = self.suspicion_causes().get(node)
+        return f"{node} unreachable ({cause})" if cause else f"{node} unreachable"
+
+    def suspicion_causes(self) -> dict[NodeId, str]:
+        """Returns why peers are suspected although they answer heartbeats."""
+        causes = {}
         heartbeats = self.heartbeats
         for node in self.suspected.intersection(heartbeats.heard):
             if node in heartbeats.unanswering:
-                cause = "it is up, but not a voting member yet"
+                causes[node] = "it is up, but not a voting member yet"
             elif node in heartbeats.suspected | self.router.unroutable:
-                cause = "the broker is down, and its version has no HTTP fallback"
+                causes[node] = "the broker is down, and its version has no HTTP fallback"
             else:
-                cause = "it is up, but requests to it fail or are slow"
-            refusal = re.sub(rf"(?<!\S){re.escape(node)} (no answer: )?unreachable", rf"\g<0> ({cause})", refusal)
-        return refusal
+                causes[node] = "it is up, but requests to it fail or are slow"
+        return causes
 
     def _on_pong(self, peer: NodeId, pong: Pong) -> None:
         unroutable = self.router.unroutable

@@ -4,6 +4,7 @@ from node.catalog.references import reference_in
 from node.catalog.repositories import Lists
 from node.common.bounded_dict import BoundedDict
 from node.protocol.model.ids import RepoId
+from node.protocol.model.reasons import reworded
 
 ALARMS_MAX = 1000
 
@@ -42,4 +43,4 @@ class Alarms:
         if not self._reasons:
             return ""
         repository, reason = next(reversed(self._reasons.items()))
-        return f"alarm on {reference_in(lists, repository)}: {reason}"
+        return reworded(reason, f"alarm on {reference_in(lists, repository)}: {reason}")

@@ -17,6 +17,7 @@ from node.common.waiters import Waiters
 from node.ports.errors import DiskFailed, NodeError, PermissionDenied
 from node.protocol.model.change import Change, ChangeKind
 from node.protocol.model.ids import RepoId
+from node.protocol.model.reasons import Reason
 from node.protocol.model.register import Register
 from node.protocol.repack import size_of
 from node.replica.alarms import Alarms
@@ -133,7 +134,7 @@ class Syncer:
 
     def report_denied(self, error: PermissionDenied) -> None:
         """Records an alarm that lasts until the next sync. A repair can fix permissions only on files that the node owns."""
-        self._denied = str(error)
+        self._denied = Reason.PERMISSION_DENIED.worded(str(error))
         self._alarms.record(self._repository, self._denied)
         self._storage.damage_signs.add(self._writer.disk_register, f"a change cannot be applied: {error}")
 

@@ -20,8 +20,7 @@ ADAPTERS = {
         "node/storage/journal/errors.py node/command/local/docker.py api/github/graphql/execution.py"
     ),
     "sentences that releases send or store without a code": (
-        "node/client/push_report.py node/command/doctor/symptoms.py node/backup/protection.py broker/http_peer.py "
-        "node/storage/journal/tables/epochs.py"
+        "node/client/push_report.py node/backup/protection.py broker/http_peer.py node/protocol/model/released_text.py"
     ),
     "the format of a file, a Git commit or a line of output": (
         "node/access/ssh_keys.py node/command/local/replace.py node/storage/journal/startup/recovery.py "

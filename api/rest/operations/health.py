@@ -21,7 +21,7 @@ from node.answers.problems import ProblemKind
 from node.common.platform.machine import Sampler
 from node.common.platform.system import VERSION
 from node.facade import Service
-from node.protocol.model.reasons import Reason
+from node.protocol.model.reasons import Reason, code_of
 from node.service.cluster.status import NodeState
 from node.service.degradation import Cause
 
@@ -66,7 +66,14 @@ class HealthRoutes:
         if not await sees_all(self._service.access, by(request)):
             return answer(pulse)
         peers = [
-            Peer(node_id=peer.node, url=peer.url, state=peer.state, reason=peer.reason, last_seen_s=peer.last_seen_s)
+            Peer(
+                node_id=peer.node,
+                url=peer.url,
+                state=peer.state,
+                reason=peer.reason,
+                code=shown_code(code_of(peer.reason)),
+                last_seen_s=peer.last_seen_s,
+            )
             for peer in state.peers
         ]
         shown = Health(
@@ -87,6 +94,7 @@ class HealthRoutes:
             quorum=state.quorum,
             voters=list(state.voters),
             problem=state.problem,
+            problem_code=shown_code(code_of(state.problem)),
             standing=state.member_state,
             standing_reason=state.member_reason,
             standing_code=shown_code(None, state.member_reason),  # the journal stores only the sentence

@@ -8,9 +8,9 @@ from node.client.rest import NodeSilent, get, request
 from node.command.cluster.status import REQUEST_TIMEOUT_S
 from node.command.doctor.check import Check, Statuses, is_here
 from node.command.doctor.clocks import details_withheld
-from node.command.doctor.symptoms import Symptom
 from node.command.local.home import Home
 from node.common.text.files import read_toml
+from node.protocol.model.released_text import Symptom
 
 
 def peers_connected(statuses: Statuses) -> list[Check]:
@@ -24,7 +24,9 @@ def peers_connected(statuses: Statuses) -> list[Check]:
         if peer["state"] == "alive" or name in unlisted or (target := serving.get(peer["node_id"])) is None:
             continue
         standing = (statuses[target]["health"] or {}).get("standing", "member")
-        if standing == "stopped" or (standing != "member" and Symptom.PEER_IS_NO_MEMBER.shown_by(peer["reason"])):
+        if standing == "stopped" or (
+            standing != "member" and Symptom.PEER_IS_NO_MEMBER.shown_by(peer["reason"], peer.get("code"))
+        ):
             continue  # not a network fault; the readiness check reports this node
         fix = f"check the firewall, DNS and certificates between them, and the log of {target.id}"
         commands: tuple[str, ...] = ()
@@ -32,7 +34,7 @@ def peers_connected(statuses: Statuses) -> list[Check]:
             fix, commands = f"if it has moved to {target.url}, tell {name}", (_update(target.id, target.url, name),)
         elif target.address:
             fix += f"; {if_moved(target.id)}"
-        if standing == "member" and Symptom.PEER_REFUSES_WHILE_REJOINING.shown_by(peer["reason"]):
+        if standing == "member" and Symptom.PEER_REFUSES_WHILE_REJOINING.shown_by(peer["reason"], peer.get("code")):
             fix, commands = f"{target.id} has only just rejoined: run doctor again in a few seconds", ()
         detail = f"{name} cannot reach {target.id} at {peer['url']}: {peer['reason']}"
         checks.append(Check("peers", "problem", detail, fix, commands))

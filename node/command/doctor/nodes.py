@@ -8,10 +8,10 @@ from node.command.cluster.copies import copies_of
 from node.command.cluster.status import NodeStatus
 from node.command.doctor.check import Check, NodeCommand, Statuses, by_answer
 from node.command.doctor.network import if_moved
-from node.command.doctor.symptoms import Symptom
 from node.command.local.home import ClusterNode
 from node.common.platform.installation import helm_release, installation_of
 from node.crypto.validity import RENEW, helm_remedy
+from node.protocol.model.released_text import Symptom
 
 _DEGRADED = {
     "disk_slow": (
@@ -37,7 +37,7 @@ def nodes_reachable(statuses: Statuses) -> list[Check]:
             found.append(_not_serving(node, state))
         elif not state["ready"]:
             found.append(_not_ready(node, state))
-        elif Symptom.PERMISSION_DENIED.shown_by(state["reason"]):
+        elif _has(state, Symptom.PERMISSION_DENIED):
             fix = "give the file back to the node's user; under systemd: chown -R gitquorum: /srv/gitquorum"
             found.append(Check("nodes", "problem", f"{node.id}: {state['reason']}", fix))
         elif degraded := _degraded(node, state):
@@ -81,9 +81,14 @@ def zones_known(listed: ListedNodes | None) -> list[Check]:
     return [Check("zones", "note", detail, "take each node's zone from Kubernetes", elsewhere=tuple(steps))] if steps else []
 
 
+def _has(state: NodeStatus, symptom: Symptom) -> bool:
+    code = (state.get("health") or {}).get("problem_code")
+    return symptom.shown_by(state["reason"], code)
+
+
 def is_full(state: NodeStatus) -> bool:
     is_degraded = (state.get("health") or {}).get("degraded") == "disk_full"  # releases before 0.6.0 have only the sentence
-    return bool(state["serving"]) and (is_degraded or Symptom.DISK_FULL.shown_by(state["reason"]))
+    return bool(state["serving"]) and (is_degraded or _has(state, Symptom.DISK_FULL))
 
 
 def removed(node: ClusterNode, *, healthy: bool) -> Check:
@@ -97,7 +102,7 @@ def _not_serving(node: ClusterNode, state: NodeStatus) -> Check:
     installation, problem = node.installation, partial(Check, "nodes", "problem", state["reason"] or "")
     if not node.address:
         return problem(installation.advice(*installation.restart), installation.restart)
-    if Symptom.CERTIFICATE_OUT_OF_DATE.shown_by(state["reason"]):
+    if _has(state, Symptom.CERTIFICATE_OUT_OF_DATE):
         release = helm_release(urlsplit(node.url).hostname or "")
         remedy = helm_remedy(release) if release else f"on its machine: {RENEW}"
         return problem(f"{remedy}; if that does not help, or another CA issued it, run gitquorum doctor there")
@@ -112,11 +117,11 @@ def _not_ready(node: ClusterNode, state: NodeStatus) -> Check:
     standing = (state["health"] or {}).get("standing")
     problem = partial(Check, "nodes", "problem", f"{node.id} cannot write: {state['reason']}")
     restart = node.installation.advice(*(commands := node.installation.restart))
-    if Symptom.DISK_FAILED.shown_by(state["reason"]):
+    if _has(state, Symptom.DISK_FAILED):
         return problem(f"dmesg | tail; if the disk is good again: {restart}").at(node, *commands)
     if standing == "stopped":
         return problem(f"stop any other process of {node.id}, then: {restart}").at(node, *commands)
-    if standing in ("new", "rejoining") or Symptom.RESTORING.shown_by(state["reason"]):
+    if standing in ("new", "rejoining") or _has(state, Symptom.RESTORING):
         return problem("wait for it (gitquorum status), unless another finding says that it needs help")
     if (state["health"] or {}).get("write_ready") and (degraded := _degraded(node, state)):
         return degraded

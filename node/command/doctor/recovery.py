@@ -24,10 +24,10 @@ from node.client.rest import NodeSilent
 from node.client.wording import counted
 from node.command.cluster.availability import Availability, some
 from node.command.doctor.check import Check, Loss
-from node.command.doctor.symptoms import Symptom
 from node.command.local.folders import is_lost
 from node.command.local.home import ClusterNode
 from node.protocol.model.quorum import blocking
+from node.protocol.model.released_text import Symptom
 from node.recovery.reports import Stored
 from node.service.repositories.snapshot_reports import Copy
 

@@ -1,7 +1,7 @@
 """The reasons that programs act on. Each has a code, which travels beside a sentence for people, as SQLSTATE does.
 
 Inside a process, a ``Sentence`` carries its reason. Messages, records and REST answers have a field for the code. Nodes before
-0.6.0 drop that field and send none, so ``received`` recovers the reason from their text, and only there is text compared.
+0.6.0 drop that field and send none, so ``received`` recovers the reason from their text (see also ``released_text.py``).
 Released nodes and commands compare it too, so the sentences must not change. A reason that only people read is a plain string.
 """
 
@@ -47,6 +47,12 @@ class Reason(Enum):
     VOTERS_UNREACHABLE = "voters-unreachable"
     SECRET_UNREADABLE = "secret-unreadable"
 
+    # What is wrong with a node or its peer. ``doctor`` chooses its advice by these.
+    DISK_FAILED = "disk-failed"
+    PERMISSION_DENIED = "permission-denied"
+    RESTORING = "restoring"
+    NO_MEMBER = "no-member"
+
     def sentence(self, *names: object, note: str = "") -> "Sentence":
         """Returns the fixed sentence of this reason."""
         return self.worded(_TEMPLATES[self].format(*names, note=note))
@@ -59,13 +65,19 @@ class Reason(Enum):
 
 
 class Sentence(str):
-    """Text that knows its reason. Text that is derived from it, or quotes it, is a plain string and has none."""
+    """Text that knows its reason. Text that quotes it has none, unless it is made by ``reworded``."""
 
     reason: Reason
 
 
 def reason_of(text: str) -> Reason | None:
     return text.reason if isinstance(text, Sentence) else None
+
+
+def reworded(original: str, text: str) -> str:
+    """Returns ``text`` with the reason of ``original``. Use it to add words to a sentence."""
+    reason = reason_of(original)
+    return reason.worded(text) if reason else text
 
 
 def code_of(text: str) -> str | Unset:

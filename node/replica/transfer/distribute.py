@@ -75,7 +75,7 @@ class Distributor:
         peers = [node for node in voters.others(self._config.me) if node not in suspected]
         own = int(self._config.me in voters.nodes)  # this node counts only if it is a voter (P15)
         needed = quorum - own
-        problems: list[str] = [self._peers.explain(f"{node} unreachable") for node in sorted(suspected)]
+        problems: list[str] = [self._peers.describe_unreachable(node) for node in sorted(suspected)]
         if len(peers) < needed:
             return Reason.NO_QUORUM.worded(
                 f"quorum not reachable ({own + len(peers)}/{quorum}): {', '.join(problems)}; nothing was sent"

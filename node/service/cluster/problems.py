@@ -7,6 +7,7 @@ from node.common.tasks import Supervisor
 from node.crypto.tls import ServerCertificate
 from node.membership.membership import Membership
 from node.ports.large_files import Bucket
+from node.protocol.model.reasons import Reason, reworded
 from node.replica.parts import ClusterView, NodeActivity, Storage
 from node.service.access.authorizer import Access
 from node.service.cluster.readiness import NodeReadiness
@@ -29,7 +30,9 @@ class NodeProblems:
     def summary(self, write_ready: bool) -> str:
         copied = ", ".join(self.cluster.peers.copied)
         copies = copied and f"a copy of {copied} runs at another address, and is ignored; switch it off"
-        return "; ".join(filter(None, (self._problem(write_ready), self._identity_problem(), copies, self.supervisor.problem)))
+        worst = self._problem(write_ready)
+        problems = (worst, self._identity_problem(), copies, self.supervisor.problem)
+        return reworded(worst, "; ".join(filter(None, problems)))
 
     def _identity_problem(self) -> str:
         identity = self.cluster.peers.identity
@@ -43,6 +46,8 @@ class NodeProblems:
         transport = self.cluster.peers.transport
         if self.storage.journal.gone:
             return refusal
+        if self.disk.failed:
+            return Reason.DISK_FAILED.worded(self.disk.failed)
         if self.disk.problem:
             return self.disk.problem
         if self.readiness.stopping:
@@ -57,7 +62,8 @@ class NodeProblems:
             quorum = f"a write needs {self.readiness.quorum} {of}, {self.readiness.in_reach} are reachable"
             return f"{quorum}; {broker}" if broker else quorum
         if self.storage.fence.restoring:
-            return f"this node has rejoined, and waits for {self.membership.view().waits_for}"
+            waits_for = self.membership.view().waits_for
+            return Reason.RESTORING.worded(f"this node has rejoined, and waits for {waits_for}")
         if self.readiness.is_being_removed:
             return "this node is being removed"
         if awaited := self.readiness.arrival.awaited:

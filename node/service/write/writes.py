@@ -37,6 +37,7 @@ from node.protocol.model.names import RepositoryName, check_name_level
 from node.protocol.model.object_format import ObjectFormat
 from node.protocol.model.reasons import Reason
 from node.protocol.model.register import Register
+from node.protocol.model.released_text import with_causes
 from node.protocol.unset import UNSET
 from node.replica.delegation import may_delegate
 from node.replica.parts import ClusterView, Environment, Storage
@@ -112,7 +113,18 @@ class Writes:
             await self._access.require(by, Right.ADMIN, Creation(name.owner_id))
             return await self._access.require(by, Right.ADMIN, name.key)
 
-        return await self._alone(ChangeKind.CREATE, name, (await admit()).name, admit, key, head, after, parent, object_format)
+        who = await admit()
+        return await self._alone(
+            ChangeKind.CREATE,
+            name,
+            who.name,
+            admit,
+            key=key,
+            head=head,
+            after=after,
+            parent=parent,
+            object_format=object_format,
+        )
 
     async def delete(self, name: RepositoryName, *, by: Credential, key: str | None) -> Outcome:
         admit = partial(self._access.require, by, Right.ADMIN, name.key)
@@ -313,7 +325,10 @@ class Writes:
             else:
                 break
             outcome = await self._submit_once(write, began_at, first=False)
-        return replace(outcome, reason=self._cluster.peers.explain(outcome.reason)) if outcome.reason else outcome
+        if not outcome.reason:
+            return outcome
+        causes = self._cluster.peers.suspicion_causes()
+        return replace(outcome, reason=with_causes(outcome.reason, causes))
 
     async def _with_next_txn(self, write: WriteRequest, rejection: Outcome) -> WriteRequest:
         """Gives a resubmission a new ID, unless a client may look up the present one. In that case the rejection is removed

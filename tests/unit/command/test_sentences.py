@@ -9,9 +9,9 @@ from node.client.errors import Exit
 from node.client.push_report import PushFailed
 from node.client.rest import NodeAnswer
 from node.command.cluster import nodes, removal
-from node.command.doctor.symptoms import Symptom
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.model.reasons import Reason
+from node.protocol.model.released_text import Symptom
 
 
 @pytest.mark.parametrize(

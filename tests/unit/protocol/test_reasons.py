@@ -6,7 +6,8 @@ import msgspec
 import pytest
 
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
-from node.protocol.model.reasons import Reason, received
+from node.protocol.model.reasons import Reason, reason_of, received
+from node.protocol.model.released_text import RejoinFlag, Symptom, with_causes
 from node.protocol.unset import UNSET
 
 RELEASED = """\
@@ -33,7 +34,7 @@ SECRET_UNREADABLE hook.key cannot decrypt the hook's secret: restore the old hoo
 CODES = """\
 no-quorum waited-too-long overloaded disk-full rights-unconfirmed no-voter superseded repository-absent repository-exists
 gc-began relabeled ref-absent ref-exists ref-moved head-moved objects-missing unrestored partly-checked added emptied reset
-home-unreachable voters-unreachable secret-unreadable"""
+home-unreachable voters-unreachable secret-unreadable disk-failed permission-denied restoring no-member"""
 
 MAIN, TOPIC = "refs/heads/main", "refs/heads/topic"
 
@@ -91,3 +92,22 @@ def test_the_outcome_of_an_older_node_gets_its_codes_and_the_code_of_a_later_nod
     assert over_the_wire(outcome, reason_code=UNSET, ref_codes=UNSET) == outcome
     later = over_the_wire(outcome, reason_code="not-invented-yet", ref_codes=[[MAIN, "nor-this"]])
     assert (later.code, later.code_of(MAIN), later.reason) == (None, None, "fetch first")
+
+
+def test_a_refusal_keeps_its_code_when_causes_are_added():
+    refusal = Reason.NO_QUORUM.worded("a unreachable, ba unreachable")
+    explained = with_causes(refusal, {"a": "it is slow"})
+    assert explained == "a unreachable (it is slow), ba unreachable"
+    assert reason_of(explained) is Reason.NO_QUORUM
+
+
+def test_the_code_of_a_symptom_overrules_its_sentence():
+    assert Symptom.DISK_FAILED.shown_by("any words", "disk-failed")
+    assert not Symptom.DISK_FULL.shown_by("disk full", "disk-failed")
+
+
+def test_a_torn_journal_is_marked_as_earlier_releases_mark_it():
+    stored = "its file is damaged and was not made whole: a bad page"
+    flag = RejoinFlag("a bad page", torn=True)
+    assert flag.encode() == stored
+    assert RejoinFlag.decode(stored) == flag

@@ -23,6 +23,7 @@ from node.ports.errors import JournalDamaged, StorageError
 from node.protocol.messages import Enrolment, HeldRecord
 from node.protocol.model.ids import NodeId, RepoId
 from node.protocol.model.quorum import VoterSet
+from node.protocol.model.released_text import RejoinFlag
 from node.protocol.recovery.epochs import JournalEpoch, MemberRecord, MemberState
 from node.protocol.recovery.founding import merge_founders
 from node.protocol.recovery.incarnations import FIRST, Incarnations, merged
@@ -101,27 +102,26 @@ def mark_lost(db: sqlite3.Connection, reason: str, at_ms: int) -> None:
     _seal(db)
 
 
-TORN = "its file is damaged and was not made whole: "
-"""While the database is being rebuilt, this text is prepended to the node's reason for rejoining."""
-
-
 def mark_torn(db: sqlite3.Connection) -> None:
     """Marks the database as untrusted, even if it is readable. Call it in a transaction, and only while the node rejoins."""
-    mark = (TORN, MemberState.REJOINING.value, TORN)
-    db.execute("UPDATE life SET reason = ? || reason WHERE state = ? AND substr(reason, 1, length(?)) != ?", (*mark, TORN))
-    _seal(db)
-    if not is_torn(db):
+    if read_member_record(db).state is not MemberState.REJOINING:
         raise StorageError("a journal may be rewritten only while its node is rejoining")
+    _write_torn(db, torn=True)
 
 
 def mark_intact(db: sqlite3.Connection) -> None:
-    db.execute("UPDATE life SET reason = substr(reason, length(?) + 1) WHERE substr(reason, 1, length(?)) = ?", (TORN,) * 3)
+    _write_torn(db, torn=False)
+
+
+def _write_torn(db: sqlite3.Connection, *, torn: bool) -> None:
+    flag = RejoinFlag.decode(read_member_record(db).reason)
+    db.execute("UPDATE life SET reason = ?", (replace(flag, torn=torn).encode(),))
     _seal(db)
 
 
 def is_torn(db: sqlite3.Connection) -> bool:
     record = read_member_record(db)
-    return record.state is MemberState.REJOINING and record.reason.startswith(TORN)
+    return record.state is MemberState.REJOINING and RejoinFlag.decode(record.reason).torn
 
 
 def _sum(db: sqlite3.Connection) -> int:
