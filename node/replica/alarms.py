@@ -29,7 +29,7 @@ class Alarms:
             del self._reasons[repository]
 
     def newest_first(self) -> list[tuple[RepoId, str]]:
-        return list(reversed(self._reasons.items()))
+        return [(repository, str(reason)) for repository, reason in reversed(self._reasons.items())]
 
     async def leave(self, reason: str) -> None:
         """Clears all alarms, since rejoining restores every replica (R4). A problem that persists raises a new alarm."""
