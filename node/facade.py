@@ -4,7 +4,7 @@ from dataclasses import dataclass
 
 from node.membership.upgrade import Upgrade
 from node.outposts.service import OutpostService
-from node.recovery.recoverer import RecoveryService
+from node.quorum_loss.recoverer import RecoveryService
 from node.service.access.authorizer import Access
 from node.service.access.last_uses import LastUses
 from node.service.admin.access_edits import AccessEdits

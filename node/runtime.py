@@ -65,7 +65,7 @@ from node.ports.transport import Direct, Transport
 from node.ports.uses import UseFile
 from node.protocol.messages import Ping
 from node.protocol.recovery.epochs import MemberState
-from node.recovery.recoverer import RecoveryService
+from node.quorum_loss.recoverer import RecoveryService
 from node.replica.alarms import Alarms
 from node.replica.damage_signs import DamageSigns
 from node.replica.dirty_set import DirtySet

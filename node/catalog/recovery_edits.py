@@ -1,7 +1,7 @@
 """Pure functions that apply a recovery to the list of repositories, in the style of ``repository_edits.py``.
 
 A recovery abandons an ID. If a copy survives, it gets a new ID, called the *successor*. One atomic write moves the name, former
-names, state and outposts to the successor. ``recovery/recoverer.py`` describes the steps before that write.
+names, state and outposts to the successor. ``quorum_loss/recoverer.py`` describes the steps before that write.
 """
 
 import re

@@ -40,8 +40,8 @@ _REPO = _group(
     list="repo.repositories:show_list",
     show="repo.repositories:show",
     where="repo.where:where",
-    recover="recovery.recover:recover",
-    rescue="recovery.rescued:rescue",
+    recover="integrity.recover:recover",
+    rescue="integrity.rescued:rescue",
     access="access.settings:show",
     grant="access.settings:grant",
     edit="access.settings:edit_command",
@@ -177,7 +177,7 @@ SECTIONS: dict[str, dict[str, str | LazyGroup | None]] = {
         "doctor": "doctor.run:doctor",
         "logs": "local.logs:show",
         "selfcheck": "cluster.selfcheck:command",
-        "verify": "recovery.verify:verify",
+        "verify": "integrity.verify:verify",
     },
     "Back up and recover": {
         "backup": _group(
@@ -189,9 +189,9 @@ SECTIONS: dict[str, dict[str, str | LazyGroup | None]] = {
         ),
         "schedule-backup": "setup.schedule:schedule_backup",
         "restore": "backup.restore:restore",
-        "repair": "recovery.repair:repair",
-        "dataloss": "recovery.dataloss:dataloss",
-        "rejoin": "recovery.rejoin:rejoin",
+        "repair": "integrity.repair:repair",
+        "dataloss": "integrity.dataloss:dataloss",
+        "rejoin": "integrity.rejoin:rejoin",
     },
     "Test fault tolerance": {
         "kill": "local.faults:kill",

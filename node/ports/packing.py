@@ -117,7 +117,7 @@ class ObsoletePacks(Protocol):
         """Durably drops these packs from the multi-pack index."""
         ...
 
-    async def outlast_gits(self, name: str) -> None:
+    async def wait_for_readers(self, name: str) -> None:
         """Waits until every git process that may currently be reading this repository has ended."""
         ...
 

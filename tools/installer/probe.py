@@ -40,7 +40,7 @@ def _supported_level() -> int:
 
 def _journal_is_too_new(data: Path) -> bool:
     with suppress(Exception):  # a missing or damaged journal is no reason to refuse, because the node recovers from its peers
-        from node.command.recovery.journals import copied
+        from node.command.integrity.journals import copied
         from node.storage.journal.levels import FORMATS, format_of
 
         with copied(data) as db:

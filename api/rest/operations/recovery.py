@@ -18,7 +18,7 @@ from node.config import Config
 from node.facade import Service
 from node.protocol.model.ids import NodeId
 from node.protocol.model.names import RepositoryName
-from node.recovery.reports import RecoveryRefused, RecoveryReport
+from node.quorum_loss.reports import RecoveryRefused, RecoveryReport
 
 BODY_BYTES_MAX = 1024
 

@@ -29,10 +29,10 @@ from node.command.audit.cluster import elsewhere, list_blobs, owner_names, selec
 from node.command.audit.proof import Checked, Proofs, gaps
 from node.command.audit.rights import Rights
 from node.command.audit.writers import Csv, Json, Line, Text, Writer
+from node.command.integrity.journals import copied
 from node.command.local.home import ClusterNode, Home
 from node.command.options import OwnedHome
 from node.command.output import Output
-from node.command.recovery.journals import copied
 from node.common.platform.encryption import encrypted
 from node.common.text.access_records import words
 from node.config import Config

@@ -17,7 +17,7 @@ from node.command.cluster.status import NodeStatus, node_statuses
 from node.command.cluster.stored import HEALTHY_PAGES_MAX, in_order, stranded_pages
 from node.command.local.home import ClusterNode, Home
 from node.protocol.model.quorum import majority
-from node.recovery.reports import Stored
+from node.quorum_loss.reports import Stored
 
 
 class Availability:

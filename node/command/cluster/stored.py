@@ -11,7 +11,7 @@ import msgspec
 from node.client.errors import CommandError, Exit
 from node.client.repositories import repository_name
 from node.client.rest import get
-from node.recovery.reports import Stored, StoredPage
+from node.quorum_loss.reports import Stored, StoredPage
 
 TIMEOUT_S = 120.0
 """The timeout is long because one page may have to wait for several nodes that have just stopped answering."""

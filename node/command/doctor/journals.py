@@ -4,8 +4,8 @@ import sqlite3
 from pathlib import Path
 
 from node.command.doctor.check import Check
+from node.command.integrity.journals import copied
 from node.command.local.home import Cluster
-from node.command.recovery.journals import copied
 from node.ports.errors import StorageError
 from node.protocol.recovery.epochs import MemberState
 from node.storage.journal import inspection

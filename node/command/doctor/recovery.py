@@ -28,7 +28,7 @@ from node.command.local.folders import is_lost
 from node.command.local.home import ClusterNode
 from node.protocol.model.quorum import blocking
 from node.protocol.model.released_text import Symptom
-from node.recovery.reports import Stored
+from node.quorum_loss.reports import Stored
 from node.service.repositories.snapshot_reports import Copy
 
 AGAIN = "then run doctor again"

@@ -117,7 +117,7 @@ class ObsoletePackRemoval:
         try:
             await self._obsolete_packs.leave_out(register.name, hide | delete)
             await asyncio.sleep(min(PAGES_S, self._keep_s))
-            await self._obsolete_packs.outlast_gits(register.name)
+            await self._obsolete_packs.wait_for_readers(register.name)
             await self._replicas.get(register.repository)
             count, freed = await self._obsolete_packs.remove(register, hide, delete, lambda: self._needed(register))
         except DiskFailed as error:  # the kernel reports a write error only once, and this error may concern a push

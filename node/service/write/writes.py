@@ -114,7 +114,7 @@ class Writes:
             return await self._access.require(by, Right.ADMIN, name.key)
 
         who = await admit()
-        return await self._alone(
+        return await self._submit_without_refs(
             ChangeKind.CREATE,
             name,
             who.name,
@@ -128,14 +128,14 @@ class Writes:
 
     async def delete(self, name: RepositoryName, *, by: Credential, key: str | None) -> Outcome:
         admit = partial(self._access.require, by, Right.ADMIN, name.key)
-        return await self._alone(ChangeKind.DELETE, name, (await admit()).name, admit, key)
+        return await self._submit_without_refs(ChangeKind.DELETE, name, (await admit()).name, admit, key)
 
     async def point_head(
         self, name: RepositoryName, head: RefName, actor: str, admit: Admit, seen: Register | None = None
     ) -> Outcome:
         """Changes the default branch. Returns REJECTED if that branch does not exist, or has moved since ``seen``."""
         if seen is None:
-            return await self._alone(ChangeKind.UPDATE, name, actor, admit, head=head)
+            return await self._submit_without_refs(ChangeKind.UPDATE, name, actor, admit, head=head)
         txn, me, tip = self._env.entropy.txn_id(), self._env.config.me, seen.refs[head].oid
         unmoved, at_ms = (RefUpdate(head, tip, tip),), self._env.clock.wall_ms()
         request = Request(txn, actor, me, at_ms, unmoved, head=head, marked=seen.marked, dropped=seen.dropped)
@@ -185,9 +185,9 @@ class Writes:
 
     async def make(self, name: RepositoryName, actor: str, admit: Admit, object_format: ObjectFormat | None = None) -> Outcome:
         """Creates a repository for gitquorum's own use."""
-        return await self._alone(ChangeKind.CREATE, name, actor, admit, object_format=object_format)
+        return await self._submit_without_refs(ChangeKind.CREATE, name, actor, admit, object_format=object_format)
 
-    async def _alone(
+    async def _submit_without_refs(
         self,
         kind: ChangeKind,
         name: RepositoryName,

@@ -16,8 +16,8 @@ from node.client.errors import CommandError
 from node.client.rest import NodeSilent, get, request
 from node.command.cluster.status import status
 from node.command.deploy.machines import init_machines
+from node.command.integrity.verify import verify
 from node.command.local.home import Home
-from node.command.recovery.verify import verify
 from node.membership.vouchers import FORGOTTEN
 from node.storage.node_list import DiskFolder, load_nodes
 from tests.support.cluster.harness import git

@@ -11,8 +11,8 @@ import pytest
 from structlog.testing import capture_logs
 
 from node.client.rest import acting_with
-from node.command.recovery import dataloss
-from node.command.recovery.journals import copied
+from node.command.integrity import dataloss
+from node.command.integrity.journals import copied
 from node.storage.journal.journal import SqliteJournal
 from node.storage.journal.tables.stored_refs import StoredRefs
 from node.storage.list_index import SqliteIndexFolder
@@ -28,11 +28,11 @@ LIMITS = {
     "node.catalog.repositories.IN_MEMORY_MAX": 3,
     "node.service.read.directory.NAMES": 2,
     "node.service.repositories.snapshots.COPIES_PAGE": 3,
-    "node.recovery.survey.EXAMINED_MAX": 2,
+    "node.quorum_loss.survey.EXAMINED_MAX": 2,
     "node.command.cluster.availability.HEALTHY_PAGES_MAX": 1,
     "node.client.repositories.LONG_PAGE": 2,
     "node.command.repo.repositories.LIST_MAX": 2,
-    "node.command.recovery.verify.LONG_PAGE": 2,
+    "node.command.integrity.verify.LONG_PAGE": 2,
     "node.client.disk_map.PAGE": 2,
     "node.client.disk_lists.PAGE": 8,
     "node.backup.source.IN_MEMORY_BYTES_MAX": 100,

@@ -12,7 +12,7 @@ from structlog.testing import capture_logs
 from node.access.records import ACCESS_REPOSITORY
 from node.access.rules import Credential
 from node.command.audit import audit
-from node.command.recovery import dataloss
+from node.command.integrity import dataloss
 from node.common.counts import Load
 from node.hooks import events
 from node.maintenance.housekeeping import pack_scheduler
@@ -137,14 +137,14 @@ async def test_a_branch_that_is_deleted_and_pushed_again_keeps_its_pack(tmp_path
     """The same pack is pushed again after a repack made it obsolete, but before it is removed (K4)."""
     async with one_repository((A,), disks=tmp_path, **SOON) as cluster:
         branch, steps = history(1, b"branch"), cluster[A].store.obsolete_packs
-        wait_shielded, reached, go_on = steps.outlast_gits, asyncio.Event(), asyncio.Event()
+        wait_shielded, reached, go_on = steps.wait_for_readers, asyncio.Event(), asyncio.Event()
 
         async def stalled(name: str) -> None:
             reached.set()
             await go_on.wait()
             await wait_shielded(name)
 
-        steps.outlast_gits = stalled
+        steps.wait_for_readers = stalled
         tip = await pushes(cluster, (A,))
         await push(cluster, A, "refs/heads/again", None, branch)
         name = (replica := await cluster[A].replica()).register.needs(0).packs[-1].name

@@ -9,8 +9,8 @@ from node.peers import identity
 from node.protocol.recovery import founding
 from node.protocol.recovery.epochs import MemberState
 from node.protocol.unset import UNSET
-from node.recovery import survey
-from node.recovery.recoverer import RecoveryService
+from node.quorum_loss import survey
+from node.quorum_loss.recoverer import RecoveryService
 from node.storage import node_list
 from tests.simulation.planted.planting import Patch, replaced, rewritten
 

@@ -36,7 +36,7 @@ from node.protocol.model.object_format import ObjectFormat
 from node.protocol.model.quorum import VoterSet
 from node.protocol.model.register import Register
 from node.protocol.queries import Location
-from node.recovery.reports import RecoveryRefused, Stored, StoredPage
+from node.quorum_loss.reports import RecoveryRefused, Stored, StoredPage
 from node.service.admin.access_edits import Edited, NewToken, TokenRequest
 from node.service.admin.access_log import AccessLogPage
 from node.service.cluster.nodes import ClusterReport

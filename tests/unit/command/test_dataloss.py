@@ -9,10 +9,10 @@ from typing import Any
 import pytest
 
 from node.client.errors import CommandError
+from node.command.integrity import dataloss as command
+from node.command.integrity import journals
+from node.command.integrity.dataloss import Holding, Source, _read, _read_refs, _repository
 from node.command.local.home import ClusterNode
-from node.command.recovery import dataloss as command
-from node.command.recovery import journals
-from node.command.recovery.dataloss import Holding, Source, _read, _read_refs, _repository
 from node.ports.errors import JournalDamaged
 from node.protocol.model.ids import RepoId
 from node.protocol.model.quorum import VoterSet

@@ -16,10 +16,10 @@ from node.catalog.repositories import entry_tag
 from node.client.disk_map import DiskMap, TemporaryFileFailed
 from node.client.errors import CommandError
 from node.command.backup.verify import verify
+from node.command.integrity import dataloss
+from node.command.integrity.dataloss import Holding, Source
 from node.command.local.home import ClusterNode
 from node.command.output import Output, json_pieces
-from node.command.recovery import dataloss
-from node.command.recovery.dataloss import Holding, Source
 from node.protocol.model.refs import Ref, RefTable
 from node.protocol.recovery.catch_up import HistoryRefused
 from tests.unit.backup.test_folder import NAME, SIGNERS, snapshot

@@ -7,8 +7,8 @@ import pytest
 
 from node.client.errors import CommandError, Exit
 from node.client.rest import NodeAnswer
+from node.command.integrity import repair as command
 from node.command.output import Output
-from node.command.recovery import repair as command
 from tests.support.exits import refused
 
 HOME: Any = SimpleNamespace(load=lambda: SimpleNamespace(node=lambda name: SimpleNamespace(id=name, url="http://node")))

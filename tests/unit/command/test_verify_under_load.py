@@ -2,7 +2,7 @@
 
 import pytest
 
-from node.command.recovery import verify
+from node.command.integrity import verify
 from tests.support.fakes.canned_server import Server, answering
 
 

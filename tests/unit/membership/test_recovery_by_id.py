@@ -12,8 +12,8 @@ from node.catalog.recovery_edits import may_succeed, successor_id
 from node.command.doctor import recovery as doctor_recovery
 from node.ports.errors import RepositoryAbsent
 from node.protocol.consensus.set_aside import Cause, SetAside
-from node.recovery import successor, survey
-from node.recovery.reports import RecoveryRefused
+from node.quorum_loss import successor, survey
+from node.quorum_loss.reports import RecoveryRefused
 from tests.support.in_process.insides import replicas
 from tests.support.in_process.moves import node_ids
 from tests.support.in_process.names import Client, committed, parse

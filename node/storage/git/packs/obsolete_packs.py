@@ -65,7 +65,7 @@ class DiskObsoletePacks:
         async with self.kept(name):
             await self._threads.finish(self._repositories.indexes.leave_out, name, frozenset(obsolete_packs))
 
-    async def outlast_gits(self, name: str) -> None:
+    async def wait_for_readers(self, name: str) -> None:
         earlier = self._git.reading(self._repositories.locations.path(name))
         while earlier := earlier & self._git.reading(self._repositories.locations.path(name)):  # noqa: ASYNC110  (threads end them)
             await asyncio.sleep(POLL_S)

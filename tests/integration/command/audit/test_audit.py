@@ -20,7 +20,7 @@ from node.access.rules import Credential
 from node.command.audit.audit import AuditFilter, records_of, write
 from node.command.audit.proof import Proofs
 from node.command.audit.writers import Csv, Json, Text, Writer
-from node.command.recovery.journals import copied
+from node.command.integrity.journals import copied
 from node.config import Config
 from node.protocol.consensus.acceptor import CommitOp
 from node.protocol.messages import HistoryEntry

@@ -172,7 +172,7 @@ async def test_pack_removal_waits_only_for_git_processes_that_were_already_runni
     earlier, later = (joined.objects.reader.export(REPOSITORY, Export("blob", large.oid)) for _ in range(2))
     async with aclosing(earlier), aclosing(later):
         await anext(earlier)
-        waiting = asyncio.create_task(joined.obsolete_packs.outlast_gits(REPOSITORY))
+        waiting = asyncio.create_task(joined.obsolete_packs.wait_for_readers(REPOSITORY))
         await asyncio.sleep(3 * obsolete_packs.POLL_S)
         await anext(later)
         assert not waiting.done()

@@ -11,7 +11,7 @@ from node.access.records import ACCESS_REPOSITORY
 from node.command.audit.audit import proofs_for
 from node.command.audit.cluster import list_blobs
 from node.command.audit.writers import Json
-from node.command.recovery.journals import copied
+from node.command.integrity.journals import copied
 from node.config import Config
 from tests.integration.command.audit.test_audit import Recorded, keep, lines, run
 from tests.support.in_process.runtime import A, B, simulated

@@ -21,7 +21,7 @@ from node.protocol.model.ids import NodeId, RepoId
 from node.protocol.model.quorum import VoterSet
 from node.protocol.model.reasons import Reason, received
 from node.protocol.queries import Locate, Locations
-from node.recovery.reports import Stored, StoredCopy, StoredPage
+from node.quorum_loss.reports import Stored, StoredCopy, StoredPage
 from node.replica.parts import ClusterView, Storage
 from node.replica.replicas import Replicas
 

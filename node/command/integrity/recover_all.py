@@ -21,14 +21,14 @@ from node.client.errors import CommandError, Exit
 from node.client.rest import NodeSilent, at_once, get
 from node.command.cluster import nodes
 from node.command.cluster.stored import stranded
+from node.command.integrity.in_place import consequences, recovered
 from node.command.output import Output, table
-from node.command.recovery.in_place import consequences, recovered
 from node.protocol.model.change import Change, PackRef
 from node.protocol.model.ids import RepoId
 from node.protocol.model.lfs import LargeFile
 from node.protocol.model.quorum import majority
 from node.protocol.model.register import Register
-from node.recovery.reports import Stored
+from node.quorum_loss.reports import Stored
 from node.service.repositories.snapshot_reports import Copy
 
 ANSWER_S = 3.0

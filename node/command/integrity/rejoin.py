@@ -17,7 +17,7 @@ from node.command.cluster.waiting import DOCTOR, wait_serving
 from node.command.local.home import Home
 from node.command.options import Apply, DefaultCluster
 from node.command.output import Output
-from node.recovery.reports import Stored
+from node.quorum_loss.reports import Stored
 
 
 def rejoin(

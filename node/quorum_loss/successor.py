@@ -22,7 +22,7 @@ from node.protocol.model.names import RepositoryName
 from node.protocol.model.outpost_refs import visible
 from node.protocol.model.register import Register
 from node.protocol.unset import UNSET
-from node.recovery.reports import RecoveryRefused
+from node.quorum_loss.reports import RecoveryRefused
 from node.replica.parts import ClusterView, Environment
 from node.replica.replicas import Replicas
 from node.service.admin.lists import ListWriter

@@ -39,9 +39,9 @@ from node.protocol.model.names import RepositoryName
 from node.protocol.model.outpost_refs import visible
 from node.protocol.model.quorum import VoterSet
 from node.protocol.model.register import Register
-from node.recovery.reports import RecoveryRefused, RecoveryReport, Stored
-from node.recovery.successor import Successors
-from node.recovery.survey import Survey, recover_command
+from node.quorum_loss.reports import RecoveryRefused, RecoveryReport, Stored
+from node.quorum_loss.successor import Successors
+from node.quorum_loss.survey import Survey, recover_command
 from node.replica.parts import ClusterView, Environment, Storage
 from node.replica.replicas import Replicas
 from node.replica.transfer.moves import Transfers

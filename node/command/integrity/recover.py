@@ -10,9 +10,9 @@ from node.client.errors import CommandError, Exit
 from node.client.repositories import repository_name
 from node.command.cluster import nodes
 from node.command.cluster.stored import stored
+from node.command.integrity.in_place import consequences, recovered
 from node.command.options import At, ById, url_of
 from node.command.output import Output
-from node.command.recovery.in_place import consequences, recovered
 
 
 def recover(
@@ -43,7 +43,7 @@ def recover(
         raise CommandError("specify either one repository or --all; --into needs --all", Exit.USAGE)
     url = url_of(context, node)
     if name is None:
-        from node.command.recovery.recover_all import recover_all  # it imports the slow backup modules
+        from node.command.integrity.recover_all import recover_all  # it imports the slow backup modules
 
         recover_all(url, source, into, output, accept_loss=accept_loss)
         return
