@@ -12,9 +12,10 @@ from functools import partial
 import pytest
 
 from node import __version__
-from tests.containers.deploy_page import LAPTOP, PROJECT, USER, Reader, as_user, blocks
+from tests.containers.deploy_page import LAPTOP, PROJECT, Reader, as_user, blocks
 from tests.containers.engine import Engine
 from tests.containers.hosts import Host, booted
+from tests.support.cluster.deployed_hosts import PATIENCE_S, REPOSITORY, SERVERS, await_copies, prepare_laptop, push, status
 from tests.support.cluster.harness import Ran, refs_of
 from tests.support.waiting import wait
 
@@ -26,14 +27,11 @@ pytestmark = [
     pytest.mark.timeout(1800),
 ]
 
-SERVERS = {"git1": "node-1", "git2": "node-2", "git3": "node-3"}
-REPOSITORY = "ada/web"
 NEWER_CHECKOUT, NEWER_VERSION = "/root/newer", f"{__version__}.post1"
 COMMANDS_MAX = 10
 PUSHES_MAX = 1000
 PAUSE_S = 3
 """The pause between two pushes of a client. The hosts share a few cores, so more pushes would slow down their builds."""
-PATIENCE_S = 180
 METRICS_PORT = 3101
 
 _READ_INSPECT_QUEUE = """
@@ -118,13 +116,6 @@ def set_up(hosts: dict[str, Host], heading: str) -> Reader:
     return reader
 
 
-def prepare_laptop(laptop: Host) -> None:
-    """Gives the laptop a user with a repository."""
-    laptop.run(f"useradd --create-home {USER}; install -d -o {USER} {PROJECT}")
-    as_user(laptop, f"git config --global user.name {USER}; git config --global user.email {USER}@example.org")
-    as_user(laptop, "git init --initial-branch main; echo Hello > README.md; git add .; git commit --message Begin")
-
-
 def check_that_private_keys_stayed_at_home(hosts: dict[str, Host]) -> None:
     """Searches the files that each host has gained. Finding a host's own keys shows that the search works."""
     keys = {
@@ -181,36 +172,8 @@ def fallback_messages(hosts: dict[str, Host]) -> list[str]:
 # ---------------------------------------------------------------- faults and upgrades
 
 
-def status(host: Host) -> dict:
-    return host.run("gitquorum status --json").json()
-
-
 def running_version(host: Host) -> str:
     return next(node["health"]["version"] for node in status(host)["nodes"] if node["id"] == SERVERS[host.name])
-
-
-def await_copies(hosts: dict[str, Host]) -> None:
-    """Waits until every node is ready, and has a copy of the repository that is at least as new as the newest is now."""
-    newest: list[int] = []
-
-    def copied() -> bool:
-        state = status(hosts["git2"])
-        replicas = [replica for each in state["repositories"] if each["repo_id"] == REPOSITORY for replica in each["replicas"]]
-        versions = [replica["version"] or 0 for replica in replicas]
-        newest.append(max(versions, default=0))
-        return state["ready"] and len(versions) == 3 and min(versions) >= next(filter(None, newest), 1)
-
-    wait(copied, PATIENCE_S, "all three hosts have the repository", pause_s=1)
-
-
-def push(hosts: dict[str, Host], through: str, *, ok: bool = True) -> Ran:
-    """Pushes a new commit to a branch of its own, and prints both as ``git ls-remote`` would."""
-    script = f"""
-        commit=$(git commit-tree -p main -m "$(cat /proc/sys/kernel/random/uuid)" main:)
-        printf '%s\\t%s\\n' $commit refs/heads/pushed/$commit
-        timeout 60 git push {hosts[through].url}/{REPOSITORY}.git $commit:refs/heads/pushed/$commit
-    """
-    return as_user(hosts[LAPTOP], script, ok=ok)
 
 
 def kill_and_push(hosts: dict[str, Host], victim: str) -> None:

@@ -10,7 +10,7 @@ import pytest
 from tests.containers.deploy_page import LAPTOP, Reader, as_user, blocks
 from tests.containers.engine import Engine
 from tests.containers.hosts import booted
-from tests.containers.test_hosts import REPOSITORY, SERVERS, await_copies, prepare_laptop, push
+from tests.support.cluster.deployed_hosts import REPOSITORY, SERVERS, await_copies, prepare_laptop, push
 from tests.support.cluster.harness import refs_of
 from tests.support.waiting import wait
 

@@ -17,8 +17,8 @@ from pathlib import Path
 from botocore.session import Session
 
 from node.command.local.sockets import connects, free_ports
-from tests.cluster.clients.test_lfs import cloned, track
 from tests.support.cluster.harness import NODES, Cluster, Work
+from tests.support.cluster.lfs import cloned, track
 from tests.support.waiting import wait
 
 FILES = 111

@@ -30,6 +30,8 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from secrets import token_hex
 
+GITCONFIG = "[user]\n\tname = Ada\n\temail = ada@example.org\n"
+
 ANYTHING = "…"
 
 TRANSACTION = re.compile(r"\b\d{8}-[0-9a-f]{20}\b")

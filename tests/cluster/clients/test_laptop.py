@@ -7,7 +7,7 @@ import sys
 
 import pytest
 
-from tests.cluster.operations.test_machines import Machines
+from tests.support.cluster.machines import Machines
 from tests.support.fakes.command_cluster import base_port
 from tests.support.waiting import wait
 

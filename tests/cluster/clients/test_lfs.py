@@ -10,27 +10,12 @@ import pytest
 
 from node.client.rest import request
 from tests.support.cluster.harness import NODES, PATIENCE_S, Cluster, Work, git
+from tests.support.cluster.lfs import cloned, track
 from tests.support.cluster.over_ssh import SshCluster
-from tests.support.values.lfs import FILTER, file_of
-from tests.support.values.ssh import need
+from tests.support.values.lfs import file_of
 from tests.support.waiting import wait
 
 pytestmark = pytest.mark.cluster
-
-
-def track(work: Work, **files: bytes) -> None:
-    need("git-lfs")
-    work.git("lfs", "install", "--local")
-    work.git("lfs", "track", "*.psd")
-    for name, content in files.items():
-        (work.path / f"{name}.psd").write_bytes(content)
-    work.git("add", ".")
-    work.git("commit", "-q", "-m", "large")
-
-
-def cloned(url: str, path: Path) -> Work:
-    git("clone", "-q", url, str(path), cwd=path.parent, **FILTER)
-    return Work(path)
 
 
 def on_disk(cluster: Cluster, node: int, content: bytes) -> Path:

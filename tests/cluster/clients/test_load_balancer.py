@@ -12,8 +12,8 @@ import pytest
 
 from node.client.rest import NodeSilent, get
 from tests import ROOT
-from tests.cluster.operations.test_machines import Machines
 from tests.support.cluster.harness import git
+from tests.support.cluster.machines import Machines
 from tests.support.fakes.command_cluster import base_port
 from tests.support.waiting import wait
 

@@ -5,8 +5,8 @@ import os
 
 import pytest
 
-from tests.cluster.clients.test_lfs import cloned, track
 from tests.support.cluster.harness import git, refs_of
+from tests.support.cluster.lfs import cloned, track
 
 pytestmark = [pytest.mark.cluster, pytest.mark.slow]
 

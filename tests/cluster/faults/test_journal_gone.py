@@ -12,8 +12,8 @@ from threading import Event, Thread
 
 import pytest
 
-from tests.cluster.faults.test_rejoining import REJOIN_S, data, incarnation, standing, whole
 from tests.support.cluster.harness import NODES, PATIENCE_S, Cluster, Work
+from tests.support.cluster.rejoining import REJOIN_S, data, incarnation, standing, whole
 from tests.support.waiting import wait
 
 pytestmark = pytest.mark.cluster

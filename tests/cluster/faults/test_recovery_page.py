@@ -17,9 +17,8 @@ from node.command.local.down import down
 from node.command.local.home import FOLDER, Home
 from node.command.output import Output
 from tests import ROOT
-from tests.cluster.operations.test_tutorial import GITCONFIG
 from tests.support.cluster.harness import UP_TIMEOUT_S, free_port_range
-from tests.support.transcript import Shell
+from tests.support.transcript import GITCONFIG, Shell
 from tests.support.waiting import wait
 
 PAGES = list(ROOT.glob("docs/run/*.md"))

@@ -8,42 +8,16 @@ import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
-from typing import Any
 
 import pytest
 
-from node.client.rest import NodeSilent, get
 from node.command.local import processes
 from node.command.local.home import Home
 from tests.support.cluster.harness import Cluster, Work, free_port_range
+from tests.support.cluster.rejoining import REJOIN_S, data, health, incarnation, standing, whole
 from tests.support.waiting import wait
 
 pytestmark = pytest.mark.cluster
-
-REJOIN_S = 60.0
-
-
-def data(cluster: Cluster, node: int) -> Path:
-    return cluster.home / f"node-{node}" / "data"
-
-
-def health(url: str) -> dict[str, Any]:
-    try:
-        answer = get(url, "/health", 15.0)
-    except NodeSilent:
-        return {"standing": "silent"}
-    return dict(answer.body)
-
-
-def standing(cluster: Cluster, node: int) -> str:
-    return str(health(cluster.url(node))["standing"])
-
-
-def incarnation(cluster: Cluster, node: int) -> int:
-    def said() -> dict[str, Any] | None:
-        return found if "incarnation" in (found := health(cluster.url(node))) else None
-
-    return int(wait(said, REJOIN_S, f"node-{node} answers")["incarnation"])
 
 
 def pushed(cluster: Cluster, work: Work, name: str, count: int = 1, node: int = 1) -> str:
@@ -51,11 +25,6 @@ def pushed(cluster: Cluster, work: Work, name: str, count: int = 1, node: int = 
         tip = work.commit()
         work.git("push", cluster.url(node, name), "HEAD:main")
     return tip
-
-
-def whole(cluster: Cluster, name: str) -> None:
-    wait(cluster.ready, REJOIN_S, "the cluster is ready again")
-    cluster.agree(name, 1, 2, 3)
 
 
 @pytest.mark.slow

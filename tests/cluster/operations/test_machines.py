@@ -3,59 +3,24 @@
 import json
 import os
 import shutil
-import subprocess
-import sys
 from collections.abc import Iterator
-from contextlib import closing, suppress
+from contextlib import closing
 from pathlib import Path
 
 import pytest
 
 from node.__main__ import main
 from node.client.errors import CommandError
-from node.client.rest import NodeSilent, get, request
+from node.client.rest import request
 from node.command.cluster.status import status
-from node.command.deploy.machines import init_machines
 from node.command.integrity.verify import verify
 from node.command.local.home import Home
 from node.membership.vouchers import FORGOTTEN
 from node.storage.node_list import DiskFolder, load_nodes
 from tests.support.cluster.harness import git
-from tests.support.fakes.command_cluster import Recorder, base_port
+from tests.support.cluster.machines import Machines
+from tests.support.fakes.command_cluster import Recorder
 from tests.support.waiting import wait
-
-
-class Machines:
-    """Node processes with separate folders, numbered from 0."""
-
-    def __init__(self, folder: Path, access: str = "open", count: int = 3) -> None:
-        self._access = access
-        ports = range(start := base_port(), start + 3)
-        self.urls = [f"https://localhost:{port}" for port in ports]
-        self.folders = [folder / name for name in init_machines(folder, self.urls[:count], "machines", Recorder())["made"]]
-        shutil.copy(self.folders[0] / "ca.pem", folder / "cert.pem")
-        self._processes: dict[int, subprocess.Popen[bytes]] = {}
-
-    def start(self, number: int, **settings: str) -> None:
-        folder = self.folders[number]
-        command = [sys.executable, "-P", "-m", "node", "serve", "--config", str(folder / "node.toml")]
-        with open(folder / "log", "ab") as log:
-            environment = {**os.environ, "GITQUORUM_ACCESS": self._access, "GITQUORUM_HOST": "127.0.0.1", **settings}
-            self._processes[number] = subprocess.Popen(command, stdout=log, stderr=log, cwd=folder, env=environment)
-
-    def stop(self, number: int) -> None:
-        process = self._processes.pop(number)
-        process.terminate()
-        process.wait(30)
-
-    def ready(self) -> bool:
-        with suppress(NodeSilent):
-            return all(get(self.urls[number], "/readyz?role=write").ok for number in self._processes)
-        return False
-
-    def close(self) -> None:
-        for number in list(self._processes):
-            self.stop(number)
 
 
 @pytest.fixture

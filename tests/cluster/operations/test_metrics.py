@@ -3,7 +3,6 @@
 import json
 import random
 import socket
-from collections.abc import Callable
 from contextlib import closing
 from http.client import HTTPConnection
 from urllib.parse import quote
@@ -11,16 +10,10 @@ from urllib.parse import quote
 import pytest
 
 from tests.support.cluster.harness import NODES, PATIENCE_S, Cluster, Work
-from tests.support.metrics import Figures
+from tests.support.cluster.scraping import scraped
 from tests.support.waiting import wait
 
 pytestmark = pytest.mark.cluster
-
-
-def scraped(cluster: Cluster, node: int, until: Callable[[Figures], bool]) -> Figures:
-    """Scrapes a node until the condition holds. Nodes cache their metrics for a second."""
-    url = cluster.metrics_url(node)
-    return wait(lambda: now if until(now := Figures.at(url)) else None, PATIENCE_S, "the metrics show it", 0.3)
 
 
 @pytest.mark.long

@@ -11,9 +11,8 @@ from node.command.local.home import FOLDER, Home
 from node.command.local.rabbitmq import server_script
 from node.command.output import Output
 from tests import ROOT
-from tests.cluster.operations.test_tutorial import GITCONFIG
 from tests.support.cluster.harness import UP_TIMEOUT_S, free_port_range
-from tests.support.transcript import Comparer, Shell, steps
+from tests.support.transcript import GITCONFIG, Comparer, Shell, steps
 
 pytestmark = [pytest.mark.cluster, pytest.mark.slow]
 

@@ -6,8 +6,8 @@ import pytest
 
 from node.command.drill.push import ZERO, Client, Fate, commit
 from node.telemetry.spans import trace_id
-from tests.cluster.operations.test_metrics import scraped
 from tests.support.cluster.harness import Cluster, Work
+from tests.support.cluster.scraping import scraped
 from tests.support.fakes.otlp import attributes, receiver
 from tests.support.waiting import wait
 

@@ -19,12 +19,10 @@ from node.command.local.home import METRICS_ABOVE, SSH_ABOVE
 from node.command.local.rabbitmq import server_script
 from tests import ROOT
 from tests.support.cluster.harness import UP_TIMEOUT_S, Cluster, free_port_range, run
-from tests.support.transcript import Comparer, Shell, steps
+from tests.support.transcript import GITCONFIG, Comparer, Shell, steps
 from tests.support.values.ssh import need, new_key, put_ssh, ssh_command
 
 pytestmark = pytest.mark.cluster
-
-GITCONFIG = "[user]\n\tname = Ada\n\temail = ada@example.org\n"
 
 
 @pytest.fixture

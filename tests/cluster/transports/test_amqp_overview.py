@@ -7,7 +7,7 @@ import pytest
 
 from broker.topology import DEAD_QUEUE, INSPECT_QUEUE, OPERATOR, VHOST, inbox, replies
 from node.protocol.model.ids import NodeId
-from tests.cluster.transports.test_inspect import Management
+from tests.support.cluster.broker_operator import Management
 from tests.support.cluster.harness import NODES, Cluster, Work
 from tests.support.waiting import wait
 

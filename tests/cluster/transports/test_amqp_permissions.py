@@ -37,7 +37,7 @@ from broker.topology import (
 )
 from node.ports.transport import TaggedMessage
 from node.protocol.messages import Refused
-from tests.cluster.transports.test_amqp_transport import consumer, counters
+from tests.support.cluster.amqp import consumer, counters
 from tests.support.cluster.brokers import ADMIN, GHOST, MEMBERS, ONE, THREE, TWO, Broker
 from tests.support.cluster.sources import sources
 from tests.support.cluster.transports import PATIENCE_S, amqp_cluster, codec, seen

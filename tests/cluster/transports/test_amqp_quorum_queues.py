@@ -15,7 +15,7 @@ import pytest_asyncio
 
 from broker.topology import DEAD_QUEUE, DELIVERIES_MAX, INSPECT_QUEUE, VHOST, inbox, routing_key
 from node.protocol.messages import Refused
-from tests.cluster.transports.test_amqp_transport import dead_lettered, publish
+from tests.support.cluster.amqp import dead_lettered, publish
 from tests.support.cluster.brokers import ADMIN, GHOST, ONE, THREE, TWO, Broker, broker_definitions
 from tests.support.cluster.transports import PATIENCE_S, AmqpCluster, amqp_cluster, seen
 from tests.support.values.broker import claim, prepare

@@ -10,7 +10,7 @@ import pytest
 
 from node.command.local.sockets import free_ports
 from node.protocol.messages import Refused
-from tests.cluster.transports.test_amqp_transport import consumer, publisher
+from tests.support.cluster.amqp import consumer, publisher
 from tests.support.cluster.brokers import ONE, TWO, Broker
 from tests.support.cluster.transports import PATIENCE_S, amqp_cluster
 from tests.support.values.broker import claim

@@ -14,7 +14,6 @@ import pytest_asyncio
 
 from broker.amqp import AmqpTransport
 from broker.codec import Codec
-from broker.connection import Link
 from broker.kinds import REPLIES, REQUESTS
 from broker.topology import DEAD_EXCHANGE, DEAD_QUEUE, EXCHANGE, INSPECT_QUEUE, OPERATOR, VHOST, inbox, routing_key
 from node.ports.errors import PeerUnreachable
@@ -22,6 +21,7 @@ from node.ports.transport import TaggedMessage
 from node.protocol.messages import Refused
 from node.protocol.model.ids import NodeId, RepoId
 from node.protocol.recovery.epochs import JournalEpoch
+from tests.support.cluster.amqp import connect, consumer, counters, dead_lettered, publish, publisher
 from tests.support.cluster.brokers import ADMIN, ONE, PASSWORDS, THREE, TWO, Broker, broker_definitions
 from tests.support.cluster.transports import PATIENCE_S, AmqpCluster, MessagingNode, amqp_cluster, codec, seen, yes
 from tests.support.values.broker import REPO, claim, prepare, tag_all
@@ -84,25 +84,6 @@ async def test_envelope_with_several_messages_has_readable_headers(cluster: Amqp
     assert asked["properties"]["message_id"] == answered["properties"]["correlation_id"] == ids[0]
     assert answered["properties"]["headers"]["answers"] == ids
     assert answered["properties"]["headers"]["refused"] == 23
-
-
-def connect(broker: Broker, user: str) -> pika.BlockingConnection:
-    return pika.BlockingConnection(pika.URLParameters(broker.url(user)))
-
-
-def publish(broker: Broker, user: str, key: str, body: bytes) -> None:
-    connection = connect(broker, user)
-    connection.channel().basic_publish(EXCHANGE, key, body, pika.BasicProperties(user_id=user))
-    connection.close()
-
-
-def counters(peer: MessagingNode) -> dict[str, int]:
-    assert isinstance(peer.transport, AmqpTransport)
-    return peer.transport.counters
-
-
-def dead_lettered(peer: MessagingNode) -> int:
-    return counters(peer)["dead lettered"]
 
 
 async def test_malformed_message_is_dead_lettered_and_traffic_continues(cluster: AmqpCluster) -> None:
@@ -246,16 +227,6 @@ async def test_lost_connection_is_reopened_and_messages_flow_again(cluster: Amqp
         link.session.lose("a test")
         await until(lambda link=link, n=before: link.reconnects > n and one.transport.up and two.transport.up, PATIENCE_S, 0.02)
         assert isinstance(await one.ask(TWO, claim()), Refused)
-
-
-def consumer(peer: MessagingNode) -> Link:
-    assert isinstance(peer.transport, AmqpTransport)
-    return peer.transport._consumer.link
-
-
-def publisher(peer: MessagingNode) -> Link:
-    assert isinstance(peer.transport, AmqpTransport)
-    return peer.transport._publisher.link
 
 
 async def test_exception_in_a_callback_does_not_close_the_connection(

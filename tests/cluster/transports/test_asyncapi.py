@@ -16,8 +16,8 @@ import pytest_asyncio
 from broker.kinds import BY_MESSAGE, TRANSPORT_REPLIES, TRANSPORT_REQUESTS
 from broker.topology import DEAD_QUEUE, INSPECT_QUEUE
 from node.protocol.messages import Commit
-from tests.cluster.transports.test_inspect import Management
 from tests.support.asyncapi_check import validator
+from tests.support.cluster.broker_operator import Management
 from tests.support.cluster.brokers import ONE, TWO, Broker
 from tests.support.cluster.harness import Cluster, Work
 from tests.support.cluster.transports import AmqpCluster, amqp_cluster, codec, seen

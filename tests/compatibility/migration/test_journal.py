@@ -22,7 +22,7 @@ from node.storage.journal.journal import SqliteJournal
 from node.storage.journal.startup.migration import COPY_NAME, stored_format
 from node.storage.journal.tables.rows import row_sum
 from tests.compatibility.migration.sample import JOURNAL, VOTERS, open_journal, preserved, select, unpack
-from tests.longruns.crash.test_every_step import needs_seccomp
+from tests.support.marks import needs_seccomp
 
 BUSY = "repository = 'alice/busy'"
 

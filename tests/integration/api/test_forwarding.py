@@ -3,7 +3,7 @@
 import asyncio
 import os
 import re
-from contextlib import asynccontextmanager, closing
+from contextlib import closing
 from functools import partial
 from hashlib import sha256
 
@@ -12,23 +12,21 @@ from yarl import URL
 
 from api.forwarding import upstream
 from api.git.pkt import FLUSH_PKT, pkt
-from api.ssh.listener import SshListener
 from node.access import operators
 from node.command.drill.push import CAPABILITIES, ZERO, Fate, commit, meaning
-from node.crypto.host_keys import HostKeys
 from node.protocol.messages import History
 from node.service import routing
 from node.service.access import authorizer as access
 from node.service.admin.access_edits import TokenRequest
-from tests.integration.api.kept_processes import shared_host_keys
 from tests.support.asgi import ask
+from tests.support.authorization import ACCOUNT, HIDDEN, NO, OK, PATHS, READERS, TABLE, WRITERS
 from tests.support.cluster.harness import free_port_range, git
 from tests.support.in_process.forwarding import NODES, forwarding_site
 from tests.support.in_process.runtime import OPERATOR
 from tests.support.in_process.site import Visitor
-from tests.support.values.ssh import need, new_key, ssh_command
+from tests.support.in_process.ssh_port import ssh_port
+from tests.support.values.ssh import need, ssh_command
 from tests.support.waiting import until
-from tests.unit.api.test_authorization import ACCOUNT, HIDDEN, NO, OK, PATHS, READERS, TABLE, WRITERS
 
 WEB = "acme/web"
 
@@ -449,19 +447,6 @@ async def test_access_rules_also_apply_to_forwarded_requests(site):
     assert (await call(site, "DELETE", "/repos/acme/shop")).status == 200
     for path in (f"/repos/{WEB}", "/repos/acme/shop/voters", f"/{WEB}.git/info/refs?service=git-upload-pack"):
         assert (await call(site, "GET", path)).status == HIDDEN
-
-
-@asynccontextmanager
-async def ssh_port(site, node=None):
-    context, states = site.ssh_contexts[node or site.outsider], []
-    context.config.ssh_host_keys.touch(0o600)
-    context.config.ssh_host_keys.write_text(shared_host_keys())
-    keys = HostKeys(context.config.ssh_host_keys)
-    (site.folder / "known_hosts").write_text("".join(f"* {key}\n" for key in keys.public))
-    await site.edit({"ada": {"keys": {"id": {"key": new_key(site.folder / "id")}}}})
-    async with SshListener(context, keys, lambda: True, states.append).open():
-        await until(lambda: states and states[-1].word == "open", every_s=0.02)
-        yield context.config.ssh_url
 
 
 @pytest.mark.slow

@@ -8,6 +8,7 @@ import pytest
 from api.authorization import ROUTES, On
 from node.client.errors import Exit
 from tests.support.asgi import ask
+from tests.support.authorization import OK, READERS, TABLE, WRITERS
 from tests.support.in_process.git_node import git
 from tests.support.in_process.names import Client, committed
 from tests.support.in_process.runtime import A
@@ -16,7 +17,6 @@ from tests.support.in_process.ssh_listener import ssh_site
 from tests.support.in_process.terminal import terminal
 from tests.support.values.access import group, tokens, user
 from tests.support.values.ssh import need
-from tests.unit.api.test_authorization import OK, READERS, TABLE, WRITERS
 
 SECRETS = {
     "nobody": "",

@@ -14,7 +14,7 @@ from node.placement.moves import rebalancer
 from node.service.cluster.nodes import NodeUpdate, PlacementUpdate
 from tests.support.asgi import ask
 from tests.support.cluster.harness import git
-from tests.support.in_process.forwarding import forwarding_site
+from tests.support.in_process.forwarding import forwarding_site, switch_off
 from tests.support.in_process.moves import node_ids
 from tests.support.in_process.runtime import A
 from tests.support.in_process.site import site as single_site
@@ -46,16 +46,6 @@ async def copied(site, name):
     site.cluster[replica].service.routing.unpin(name)
     assert (await ask(site.apps[replica], "GET", f"/repos/{name}", headers=site.auth)).status == 200
     return replica, next((node for node in FAR if node != replica), None)
-
-
-async def switch_off(site, nodes):
-    for node in nodes:
-        site.cuts[node].set()
-        await site.servers[node]
-        site.cluster.network.down.add(node)
-        await site.cluster[node].release().stop()
-    alive = [box for box in site.cluster.boxes.values() if box.up]
-    await until(lambda: all(box.runtime.cluster.peers.silent >= set(nodes) for box in alive), 30, 0.05)
 
 
 async def test_reads_are_served_locally_and_writes_go_to_the_home_region(tmp_path):

@@ -8,10 +8,9 @@ import re
 import pytest
 from structlog.testing import capture_logs
 
-from tests.integration.api.test_regions import switch_off
 from tests.support.asgi import ask
 from tests.support.cluster.harness import git
-from tests.support.in_process.forwarding import forwarding_site
+from tests.support.in_process.forwarding import forwarding_site, switch_off
 from tests.support.in_process.moves import node_ids
 from tests.support.in_process.operator_terminal import OperatorTerminal
 from tests.support.in_process.site import site

@@ -19,19 +19,29 @@ from structlog.testing import capture_logs
 
 from node.access.records import ACCESS_REPOSITORY
 from node.access.rules import Credential
-from node.common.backoff import Backoff
 from node.maintenance.housekeeping import garbage_collection, obsolete_packs, pack_scheduler
 from node.ports.errors import PackRefused
-from node.protocol.consensus.outcome import Outcome, OutcomeKind
+from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.model.change import ChangeKind, PackRef
 from node.protocol.model.ids import ZERO_OID, NodeId, Oid, RefName, RepoId
 from node.protocol.model.register import Register
-from node.replica import catch_up, syncer
+from node.replica import catch_up
 from node.service.write.command import Command
-from node.storage.git.packs import repacker
 from node.storage.git.process import GitLimits
 from node.storage.git.store import DiskObjects
 from tests.support.in_process import insides
+from tests.support.in_process.garbage import (
+    AGAIN,
+    SOON,
+    TOPIC,
+    create,
+    held_up,
+    mark,
+    names,
+    short_delays,  # noqa: F401
+    swept,
+    with_garbage,
+)
 from tests.support.in_process.repacked import files_of, pack_files, push
 from tests.support.in_process.runtime import A, B, C, InProcessCluster, one_repository, push_to
 from tests.support.values.access import user
@@ -43,7 +53,6 @@ from tests.support.values.git import (
     Thing,
     blob,
     commit,
-    git,
     history,
     pack_of,
     tag,
@@ -51,74 +60,7 @@ from tests.support.values.git import (
 )
 from tests.support.waiting import until
 
-SOON: dict[str, Any] = {"replaced_packs_keep_s": 0.05}
-TOPIC, AGAIN = RefName("refs/heads/topic"), RefName("refs/heads/again")
 DAY_MS = 86_400_000
-
-
-@pytest.fixture(autouse=True)
-def _hurry(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(syncer, "SYNC_DELAY_S", 0.02)
-    monkeypatch.setattr(pack_scheduler, "TICK_S", 0.02)
-    monkeypatch.setattr(pack_scheduler, "RETRY", Backoff(0.05, 3600.0))
-    monkeypatch.setattr(repacker, "NICE", 0)  # at low priority, git would take seconds while other tests run
-
-
-async def with_garbage(cluster: InProcessCluster, content: bytes = b"password\n") -> tuple[list[Thing], list[Thing]]:
-    """Creates a repository. Returns the objects of main and the objects of a deleted branch."""
-    await cluster.create()
-    main = history(2)
-    gone = history(2, content, main[-1])
-    await push(cluster, A, MAIN, None, main)
-    await push(cluster, A, TOPIC, None, gone)
-    await push(cluster, A, TOPIC, gone[-1], [])
-    return main, gone
-
-
-async def mark(cluster: InProcessCluster, node: NodeId = A, *, now: bool = True) -> None:
-    outcome = await cluster[node].service.writes.mark(NAME, by=Credential(), now=now)
-    assert outcome.kind is OutcomeKind.COMMITTED, outcome
-
-
-async def create(cluster: InProcessCluster, node: NodeId, ref: RefName, new: Thing, *sent: Thing) -> Outcome:
-    return await push_to(cluster[node].service, NAME, [Command(ref, ZERO_OID, new.oid)], pack_of(*sent))
-
-
-async def swept(cluster: InProcessCluster) -> set[str]:
-    """Waits until the sweep has ended and the old files are gone. Returns the objects that remain on every node."""
-    found = []
-    for box in (cluster[node] for node in cluster.nodes if cluster[node].up):
-        await cluster.read(box.node)
-        replica, folder = await box.replica(), box.store.path(str(NAME))
-
-        def done(it: Any = replica, folder: Path = folder) -> bool:
-            return not it.register.marked_packs and pack_files(folder) == files_of(it.register)
-
-        await until(done, 60, every_s=0.02)
-        await replica.write_out()
-        git("-C", folder, "fsck", "--strict", "--no-dangling")
-        listed = git("-C", folder, "cat-file", "--batch-all-objects", "--batch-check=%(objectname)")
-        git("-C", folder, "rev-list", "--objects", "--stdin", stdin=listed.encode())  # unreachable objects must be complete too
-        found.append(set(listed.split()))
-    assert all(each == found[0] for each in found)
-    return found[0]
-
-
-def names(*things: Thing) -> set[str]:
-    return {thing.oid for thing in things}
-
-
-def held_up(part: Any, method: str) -> tuple[asyncio.Event, asyncio.Event]:
-    """Blocks a method. Returns two events: the first is set when the method is called, and the second unblocks the method."""
-    real, reached, go_on = getattr(part, method), asyncio.Event(), asyncio.Event()
-
-    async def waiting(*arguments: Any, **options: Any) -> Any:
-        reached.set()
-        await go_on.wait()
-        return await real(*arguments, **options)
-
-    setattr(part, method, waiting)
-    return reached, go_on
 
 
 async def test_every_node_removes_exactly_the_unreachable_objects(tmp_path: Path) -> None:

@@ -16,8 +16,8 @@ from node.protocol.features import Feature
 from node.protocol.levels import HIGHEST
 from node.storage.git.process import GitLimits
 from node.storage.git.store import DiskObjects
-from tests.integration.maintenance.test_garbage_collection import SOON, TOPIC, _hurry, create, held_up, mark, names, swept  # noqa: F401
 from tests.support.in_process import insides
+from tests.support.in_process.garbage import SOON, TOPIC, create, held_up, mark, names, short_delays, swept  # noqa: F401
 from tests.support.in_process.repacked import push
 from tests.support.in_process.runtime import A, B, InProcessCluster
 from tests.support.values.git import MAIN, NAME, Thing, history

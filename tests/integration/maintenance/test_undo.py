@@ -8,7 +8,7 @@ from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.model.change import RefUpdate
 from node.protocol.model.ids import ZERO_OID
 from node.service.write.undo import NotRestored, restore_ref
-from tests.integration.maintenance.test_garbage_collection import SOON, TOPIC, held_up, mark, names, swept, with_garbage
+from tests.support.in_process.garbage import SOON, TOPIC, held_up, mark, names, swept, with_garbage
 from tests.support.in_process.runtime import A, InProcessCluster
 from tests.support.values.git import NAME
 

@@ -18,8 +18,7 @@ from node.protocol.model.outpost_refs import conflict_of
 from node.service.admin import access_edits
 from node.service.admin.access_edits import TokenRequest
 from node.service.write.command import Command
-from tests.integration.outposts.test_reconciler import resolved
-from tests.support.in_process.outposts import WEB, world
+from tests.support.in_process.outposts import WEB, resolved, world
 from tests.support.in_process.runtime import OPERATOR, A, push_to
 
 

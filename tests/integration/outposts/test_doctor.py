@@ -14,8 +14,7 @@ from node.command.doctor import outposts
 from node.command.local.home import ClusterNode
 from node.protocol.model.reasons import Reason
 from node.service.cluster.nodes import NodeUpdate
-from tests.integration.outposts.test_reconciler import resolved
-from tests.support.in_process.outposts import MAIN, WEB, world
+from tests.support.in_process.outposts import MAIN, WEB, resolved, world
 from tests.support.in_process.runtime import OPERATOR, A
 from tests.support.in_process.terminal import Terminal
 

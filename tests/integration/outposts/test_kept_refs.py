@@ -5,11 +5,11 @@ import shlex
 
 import pytest
 
-from tests.integration.api.test_forwarding import ssh_port
 from tests.support.cluster.harness import free_port_range
 from tests.support.in_process.insides import replicas
 from tests.support.in_process.outposts import MAIN, WEB, Clone, world
 from tests.support.in_process.runtime import A
+from tests.support.in_process.ssh_port import ssh_port
 from tests.support.in_process.terminal import Terminal
 from tests.support.values.ssh import need, ssh_command
 

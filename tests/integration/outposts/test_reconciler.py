@@ -19,20 +19,15 @@ from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.model.change import ChangeKind
 from node.protocol.model.ids import ZERO_OID
 from node.protocol.model.lfs import LfsUpdate
-from node.protocol.model.names import RepositoryName
 from node.service.write.command import Command
 from tests.support.in_process.insides import replicas
-from tests.support.in_process.outposts import MAIN, WEB, world
+from tests.support.in_process.outposts import MAIN, WEB, resolved, world
 from tests.support.in_process.runtime import OPERATOR, A, push_to
 from tests.support.in_process.terminal import Terminal
 
 
 def kept(branch, oid, region="eu"):
     return f"refs/conflicts/{region}/heads/{branch}/{oid[:10]}"
-
-
-async def resolved(w, node=A):
-    return await w.cluster[node].service.access.resolve(RepositoryName.parse(WEB), OPERATOR)
 
 
 async def test_the_home_region_rechecks_outpost_pushes_against_its_current_rules(tmp_path):

@@ -12,7 +12,7 @@ from node.outposts.carrier import Carrier
 from node.ports.errors import PackRefused
 from node.protocol.consensus.set_aside import Cause, SetAside
 from node.service.cluster.nodes import PlacementUpdate
-from tests.integration.api.test_regions import switch_off
+from tests.support.in_process.forwarding import switch_off
 from tests.support.in_process.insides import replicas
 from tests.support.in_process.operator_terminal import OperatorTerminal
 from tests.support.in_process.outposts import MAIN, WEB, world

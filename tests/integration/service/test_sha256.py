@@ -21,10 +21,9 @@ from node.replica import syncer
 from node.storage.git.layout import config_of
 from node.storage.git.packs import repacker
 from node.storage.git.packs.multi_pack_index import bitmap_of, named_in_index
-from tests.integration.api.test_regions import switch_off
 from tests.support.asgi import ask
 from tests.support.cluster.harness import Work, git
-from tests.support.in_process.forwarding import forwarding_site
+from tests.support.in_process.forwarding import forwarding_site, switch_off
 from tests.support.in_process.insides import replicas
 from tests.support.in_process.moves import node_ids
 from tests.support.in_process.operator_terminal import OperatorTerminal

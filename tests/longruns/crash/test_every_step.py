@@ -10,15 +10,14 @@ from typing import Any
 
 import pytest
 
-from tests.longruns.crash import seccomp
 from tests.longruns.crash.scripts import all_scripts
 from tests.longruns.crash.watch import KINDS
+from tests.support.marks import needs_seccomp
 
 ROOT = Path(__file__).parents[3]
 SHARE = "7/80"
 QUICK = ("push-small",)
 """The scripts that run even when slow tests are skipped. In ``push-small``, the node under test coordinates a push."""
-needs_seccomp = pytest.mark.skipif(bool(seccomp.why_not()), reason=f"system calls cannot be watched: {seccomp.why_not()}")
 
 
 def steps(*arguments: str) -> tuple[int, list[dict[str, Any]]]:

@@ -23,11 +23,11 @@ from urllib.parse import urlsplit
 
 from node.client.rest import NodeSilent, get, request
 from node.command.local.sockets import free_ports
-from tests.cluster.operations.test_machines import Machines
 from tests.longruns.proxies.client import PROTECTED, Client
 from tests.longruns.proxies.configurations import Site, running
 from tests.longruns.proxies.link import link_to
 from tests.support.cluster.harness import run_gitquorum
+from tests.support.cluster.machines import Machines
 from tests.support.values.ssh import new_key, ssh_command
 from tests.support.waiting import wait
 

@@ -8,8 +8,8 @@ from node.protocol.model.quorum import VoterSet
 from node.protocol.timing import Timing
 from tests.simulation.scenarios.envelope import Envelope
 from tests.simulation.scenarios.simulator import Simulator
-from tests.simulation.scenarios.test_crowd import Uneven
 from tests.simulation.scenarios.values import creation, update
+from tests.support.crowd import Uneven
 
 HOP_S = 0.04
 PACKING_S = 2.5 * HOP_S

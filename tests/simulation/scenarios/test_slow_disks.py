@@ -10,8 +10,8 @@ from node.protocol.model.quorum import VoterSet
 from node.protocol.timing import Timing
 from tests.simulation.scenarios.conditions import Conditions
 from tests.simulation.scenarios.simulator import Simulator
-from tests.simulation.scenarios.test_crowd import Crowd
 from tests.simulation.scenarios.values import creation, update
+from tests.support.crowd import Crowd
 
 A, B, C = VOTERS = tuple(NodeId(f"node-{n}") for n in (1, 2, 3))
 

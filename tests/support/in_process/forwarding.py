@@ -109,3 +109,13 @@ async def forwarding_site(folder, nodes=NODES, **settings):
             for cut in site.cuts.values():
                 cut.set()
             await asyncio.gather(*site.servers.values())
+
+
+async def switch_off(site, nodes):
+    for node in nodes:
+        site.cuts[node].set()
+        await site.servers[node]
+        site.cluster.network.down.add(node)
+        await site.cluster[node].release().stop()
+    alive = [box for box in site.cluster.boxes.values() if box.up]
+    await until(lambda: all(box.runtime.cluster.peers.silent >= set(nodes) for box in alive), 30, 0.05)

@@ -71,3 +71,13 @@ class Placed(InProcessCluster):
 
     async def move_back(self):
         await self[self.first].service.nodes.update("operator", self.leaver, NodeUpdate(draining=False))
+
+
+async def hand_over(cluster):
+    """Replaces ``leaver`` with ``spare``, and prevents the rebalancers from undoing the move."""
+    old, runtime = cluster.voters(), cluster[cluster.first].runtime
+    nodes = (cluster.first, cluster.second, cluster.spare)
+    for box in cluster.boxes.values():
+        place = box.runtime.nodes.place
+        box.runtime.nodes.place = lambda key, place=place: nodes if key == NAME.key else place(key)
+    await runtime.placement.rebalancer.handovers.hand_over(NAME.key, old, old.successor(nodes, runtime.nodes.version))

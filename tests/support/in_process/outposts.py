@@ -159,3 +159,7 @@ async def world(folder, regions=("us", "eu"), **settings):
             site.service = home
             yield made
     assert not [each for each in logs if each["event"] == "task failed" or each.get("exc_info")]
+
+
+async def resolved(w, node=A):
+    return await w.cluster[node].service.access.resolve(RepositoryName.parse(WEB), OPERATOR)

@@ -10,8 +10,8 @@ from node.access.ref_patterns import check_pattern, lookup, overlap
 from node.access.ssh_keys import Key
 from node.access.tokens import Token
 from node.protocol.model.names import NameRefused
+from tests.support.protection import told
 from tests.support.values.ssh import new_key
-from tests.unit.access.test_protect import told
 
 HEADS = "refs/heads/"
 

@@ -22,192 +22,27 @@ from api.git.smart_http import SmartHttp
 from node.access.log import RecordChange
 from node.access.records import check_name
 from node.access.rules import ANONYMOUS, Credential, Decision, Ruling
-from node.peers.partition import Isolation
 from node.protocol.model.names import RepositoryName
 from tests.support.asgi import ask
-from tests.support.fakes.service import ME, NOW_MS, FakeService, make_config
-from tests.support.values.access import FakeAccess, access, group, tokens, user
-
-WORLD = access(
-    {
-        "root": user("root", admin=True),
-        "ada": user("ada"),
-        "bob": user("bob"),
-        "eve": user("eve"),
-        "gone": user("gone", disabled=True),
-        "late": {"kind": "user", "tokens": {"old": tokens("late", "all")["all"] | {"ends": "2027-05-31"}}},
-        "job": {"kind": "user", "admin": True, "tokens": {"t": tokens("job", "write")["write"] | {"refs": ["refs/heads/x"]}}},
-        "acme": group(ada="admin", bob="write"),
-        "rivals": group(eve="admin"),
-        "acme/web": {"tokens": tokens("acme/web", "read")},
-        "acme/open": {"public": True, "about": "The shop"},
-    }
+from tests.support.authorization import (
+    COLUMNS,
+    OK,
+    PATHS,
+    READERS,
+    TABLE,
+    WORLD,
+    WRITERS,
+    NotReached,
+    app_of,
+    three_repositories,
 )
-COLUMNS = {
-    "nobody": "",
-    "reader": "acme/web-read",
-    "writer": "bob-write",
-    "admin": "ada-all",
-    "weak": "ada-read",  # an admin's read-only token
-    "rival": "eve-all",
-    "disabled": "gone-all",
-    "expired": "late-all",
-    "revoked": "what",
-    "root": "root-all",
-    "operator": "gqo_",
-    "limited": "job-write",  # a cluster admin's token that is limited to some refs
-}
-"""Maps each kind of caller to its secret."""
-
-PATHS = {"{owner}": "acme", "{repo}": "web", "{slug}": "busy", "{transaction_id}": "tx-9", "{hook}": "ci"}
-PATHS |= {"{member}": ME, "{pack}": "pack-0", "{region}": "eu"}
-OK, NO, HIDDEN, ACCOUNT = 0, 403, 404, 401
-
-
-def expected(line: str) -> dict[str, int]:
-    words = {".": OK, "401": ACCOUNT, "403": NO, "404": HIDDEN}
-    row = [words[word] for word in line.split()]
-    return dict(zip(COLUMNS, (*row, row[2]), strict=True))  # the authorizer treats a limited token like a writer
-
-
-# The authorizer's answers. "." admits the request; the handler may still refuse it.
-#        nobody reader writer admin weak rival disabled expired revoked root operator
-EVERYBODY = expected(" .    .      .      .     .    .     .        .       .      .    .")
-ANYBODY = expected(" 401  .      .      .     .    .     401      401     401    .    .")
-READERS = expected(" 401  .      .      .     .    404   401      401     401    .    .")
-WRITERS = expected(" 401  403    .      .     403  404   401      401     401    .    .")
-ADMINS = expected("  401  403    403    .     403  404   401      401     401    .    .")
-ROOTS = expected("   401  403    403    403   403  403   401      401     401    .    .")
-OPERATORS = expected("401 403   403    403   403  403   401      401     401    403  .")
-
-TABLE = {
-    ("GET", "/livez"): EVERYBODY,
-    ("GET", "/-/ssh"): EVERYBODY,
-    ("GET", "/-/ca"): EVERYBODY,
-    ("GET", "/readyz"): EVERYBODY,
-    ("GET", "/health"): EVERYBODY,
-    ("GET", "/problems/{slug}"): EVERYBODY,
-    ("GET", "/whoami"): EVERYBODY | {"disabled": ACCOUNT, "expired": ACCOUNT, "revoked": ACCOUNT},
-    ("GET", "/repos"): EVERYBODY | {"disabled": ACCOUNT, "expired": ACCOUNT, "revoked": ACCOUNT},
-    ("POST", "/repos"): ANYBODY,
-    ("GET", "/repos/{owner}/{repo}"): READERS,
-    ("GET", "/repos/{owner}/{repo}/refs"): READERS,
-    ("GET", "/repos/{owner}/{repo}/missing-files"): READERS,
-    ("GET", "/repos/{owner}/{repo}/history"): READERS,
-    ("GET", "/repos/{owner}/{repo}/reflog"): READERS,
-    ("POST", "/repos/{owner}/{repo}/restore-ref"): WRITERS,
-    ("GET", "/repos/{owner}/{repo}/voters"): READERS,
-    ("POST", "/repos/{owner}/{repo}/commits"): WRITERS,
-    ("GET", "/repos/{owner}/{repo}/replicas"): READERS,
-    ("GET", "/repos/{owner}/{repo}/search"): READERS,
-    ("GET", "/repos/{owner}/{repo}/quota"): READERS,
-    ("GET", "/-/quotas/{owner}"): ANYBODY | {"reader": NO, "rival": NO},
-    ("GET", "/repos/{owner}/{repo}/access"): ADMINS,
-    ("GET", "/repos/{owner}/{repo}/protection"): ADMINS,
-    ("GET", "/repos/{owner}/{repo}/sweep"): READERS,
-    ("POST", "/repos/{owner}/{repo}/sweep"): ADMINS,
-    ("GET", "/repos/{owner}/{repo}/sweep-preview"): ADMINS,
-    ("GET", "/repos/{owner}/{repo}/deletion-preview"): ADMINS,
-    ("PATCH", "/repos/{owner}/{repo}"): ADMINS,
-    ("DELETE", "/repos/{owner}/{repo}"): ADMINS,
-    ("POST", "/repos/{owner}/{repo}/rename"): ADMINS,
-    ("GET", "/repos/{owner}/{repo}/conflicts"): READERS,
-    ("GET", "/repos/{owner}/{repo}/outposts"): READERS,
-    ("PUT", "/repos/{owner}/{repo}/outposts/{region}"): ADMINS,
-    ("DELETE", "/repos/{owner}/{repo}/outposts/{region}"): ADMINS,
-    ("GET", "/-/outposts"): ROOTS,
-    ("POST", "/-/owners/{owner}/rename"): ROOTS,
-    ("GET", "/-/renames"): ROOTS,
-    ("GET", "/-/trash"): ANYBODY,
-    ("PATCH", "/-/trash"): ROOTS,
-    ("POST", "/-/trash/{owner}/{repo}/undelete"): ANYBODY,
-    ("DELETE", "/-/trash/{owner}/{repo}"): ANYBODY,
-    ("GET", "/transactions/{transaction_id}"): ANYBODY,
-    ("GET", "/access"): ANYBODY,
-    ("GET", "/access/log"): ANYBODY,
-    ("PATCH", "/access"): ANYBODY,
-    ("POST", "/tokens"): ANYBODY,
-    ("GET", "/-/departures"): ROOTS,
-    ("GET", "/-/departures/{owner}"): ROOTS,
-    ("POST", "/-/departures/{owner}"): ROOTS,
-    ("GET", "/-/last-use"): ANYBODY,
-    ("GET", "/hooks"): ANYBODY,
-    ("POST", "/hooks"): ANYBODY,
-    ("DELETE", "/hooks/{hook}"): ANYBODY,
-    ("POST", "/hooks/{hook}/adopt"): ANYBODY,
-    ("POST", "/hooks/{hook}/test"): ANYBODY,
-    ("GET", "/-/copies"): ROOTS,
-    ("GET", "/-/copies/{owner}/{repo}"): ROOTS,
-    ("GET", "/snapshots"): ROOTS,
-    ("GET", "/snapshots/{member}"): ROOTS,
-    ("GET", "/snapshots/{owner}/{repo}"): ROOTS,
-    ("GET", "/snapshots/{owner}/{repo}/changes"): ROOTS,
-    ("GET", "/snapshots/{owner}/{repo}/packs/{pack}"): ROOTS,
-    ("GET", "/snapshots/{owner}/{repo}/files/{sha256}"): ROOTS,
-    ("GET", "/-/bucket/unneeded/{prefix}"): ROOTS,
-    ("DELETE", "/-/bucket/unneeded/{prefix}"): ROOTS,
-    ("GET", "/-/upgrade"): ROOTS,
-    ("POST", "/-/upgrade/finalize"): ROOTS,
-    ("GET", "/scrub"): ROOTS,
-    ("POST", "/scrub"): ROOTS,
-    ("POST", "/scrub/{owner}/{repo}"): ROOTS,
-    ("GET", "/repair/{owner}/{repo}"): ROOTS,
-    ("POST", "/repair/{owner}/{repo}"): ROOTS,
-    ("GET", "/drill/isolation"): ROOTS,
-    ("PUT", "/drill/isolation"): ROOTS,
-    ("DELETE", "/drill/isolation"): ROOTS,
-    ("GET", "/-/stranded"): ROOTS,
-    ("GET", "/-/stored/{owner}/{repo}"): ROOTS,
-    ("POST", "/-/recover"): OPERATORS,
-    ("POST", "/rejoin"): OPERATORS,
-    ("GET", "/-/nodes"): ROOTS,
-    ("POST", "/-/nodes"): OPERATORS,
-    ("PATCH", "/-/nodes"): OPERATORS,
-    ("PATCH", "/-/nodes/{node}"): OPERATORS,
-    ("DELETE", "/-/nodes/{node}"): OPERATORS,
-    ("POST", "/-/nodes/{node}/replacement"): OPERATORS,
-    ("POST", "/-/invitations"): OPERATORS,
-    ("POST", "/-/keys"): EVERYBODY,
-    ("POST", "/-/join"): EVERYBODY,
-}
-
-
-class NotReached(Exception):
-    """Raised when an authorized request reaches an unimplemented part of the fake node."""
-
-
-class Anything:
-    """Stands in for a part of the node, and raises ``NotReached`` when it is used."""
-
-    def __getattr__(self, name: str) -> Any:
-        raise NotReached(name)
+from tests.support.fakes.service import ME, NOW_MS, FakeService, make_config
+from tests.support.values.access import FakeAccess, access, user
 
 
 @pytest.fixture
 async def service() -> FakeService:
     return await three_repositories()
-
-
-async def three_repositories() -> FakeService:
-    made = FakeService()
-    for name in ("acme/web", "acme/open", "eve/secret"):
-        await made.create(RepositoryName.parse(name), by=Credential(), head=None, key=None)
-    made.access = FakeAccess(WORLD)
-    vars(made).update(snapshots=Anything(), files=Anything())
-    return made
-
-
-def app_of(service: FakeService, folder: Path) -> FastAPI:
-    config, anything = make_config(folder), Anything()
-    return create_app(
-        service,
-        config,
-        smart_http=SmartHttp(service, config),  # type: ignore[arg-type]
-        integrity=anything,  # type: ignore[arg-type]
-        rejoins=anything,  # type: ignore[arg-type]
-        exchange_keys=anything,  # type: ignore[arg-type]
-        isolation=Isolation(),
-    )
 
 
 def routes(app: FastAPI) -> Iterator[tuple[str, str]]:

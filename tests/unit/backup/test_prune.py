@@ -14,7 +14,7 @@ from node.command.backup.prune import prune
 from node.command.backup.verify import verify
 from tests.support.fakes.command_cluster import Recorder
 from tests.support.interruptions import killed_at_each_step
-from tests.unit.backup.test_folder import NAME, SIGNERS, snapshot
+from tests.support.values.backup import NAME, SIGNERS, snapshot
 
 
 @pytest.fixture(autouse=True)

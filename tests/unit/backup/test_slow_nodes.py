@@ -15,7 +15,7 @@ from node.protocol.model.ids import NodeId
 from node.protocol.model.quorum import VoterSet
 from node.service.repositories.snapshots import NodeSnapshots
 from tests.support.fakes.command_cluster import Recorder
-from tests.unit.backup.test_folder import NODE, snapshot
+from tests.support.values.backup import NODE, snapshot
 
 
 def test_a_ref_push_is_retried_if_the_node_reports_missing_objects(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -22,7 +22,7 @@ from node.command.local.home import ClusterNode
 from node.command.output import Output, json_pieces
 from node.protocol.model.refs import Ref, RefTable
 from node.protocol.recovery.catch_up import HistoryRefused
-from tests.unit.backup.test_folder import NAME, SIGNERS, snapshot
+from tests.support.values.backup import NAME, SIGNERS, snapshot
 
 
 def test_a_disk_map_iterates_in_order_even_if_modified_between_pages(monkeypatch):

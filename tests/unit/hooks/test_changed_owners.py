@@ -4,11 +4,11 @@ import pytest
 
 from node.service.departures.departures import Departure
 from node.service.repositories import owner_renames
+from tests.support.in_process.hook_owners import listed, pushed, undelete
 from tests.support.in_process.names import committed
 from tests.support.in_process.runtime import OPERATOR, simulated
 from tests.support.values.access import group
 from tests.unit.hooks.hook_cluster import ADA, BOB, EVE, URL, HookCluster
-from tests.unit.hooks.test_ownership import listed, pushed, undelete
 
 ACME = {"acme": group(bob="admin", eve="admin")}
 HOOK = {"url": URL, "by": "bob", "since": 1}

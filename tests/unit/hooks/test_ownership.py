@@ -1,35 +1,17 @@
 """A hook belongs to its repository or its owner, whoever has created it and whatever the repository is called."""
 
-import json
-
 import pytest
 
 from node.access import hook_listing
 from node.access.edit import HookAbsent
 from node.access.records import RecordRefused
 from node.ports.errors import AccessRefused
-from node.protocol.model.names import RepositoryName
 from node.service.admin import hook_upkeep
+from tests.support.in_process.hook_owners import listed, pushed, undelete
 from tests.support.in_process.runtime import OPERATOR, A, simulated
 from tests.unit.hooks.hook_cluster import ADA, BOB, EVE, URL, HookCluster
 
 BOB_IS_ADMIN = {"eve/web": {"grants": {"bob": "admin"}}}
-
-
-async def listed(world, by, **options):
-    return {each.name: each.hook.repos for each in await world.service.hooks.states(by, **options)}
-
-
-async def undelete(world, to=None):
-    ((repository, _),) = await world.service.names.trash(ADA, "", 10)
-    await world.service.names.undelete(repository, to and RepositoryName.parse(to), by=ADA)
-
-
-def pushed(world):
-    """Returns the branches that the receiver was told of, in gitquorum's or GitHub's format."""
-    bodies = [json.loads(posted.body) for posted in world.receiver.taken]
-    refs = [each["ref"] for body in bodies for each in (body["data"].get("refs", ()) if "data" in body else [body])]
-    return [ref.removeprefix("refs/heads/") for ref in refs]
 
 
 @pytest.mark.parametrize("patch", [{"eve/web": {"grants": {"bob": None}}}, {"bob": {"disabled": True}}, {"bob": None}])

@@ -15,11 +15,11 @@ from node.protocol.consensus.set_aside import Cause, SetAside
 from node.quorum_loss import successor, survey
 from node.quorum_loss.reports import RecoveryRefused
 from tests.support.in_process.insides import replicas
+from tests.support.in_process.lost_disks import FIVE, D, E, created_on, lose_disk, restored
 from tests.support.in_process.moves import node_ids
 from tests.support.in_process.names import Client, committed, parse
 from tests.support.in_process.runtime import OPERATOR, A, B, C, InProcessCluster, simulated
 from tests.support.waiting import until
-from tests.unit.membership.test_rejoin_by_repository import FIVE, D, E, created_on, lose_disk, restored
 
 
 @asynccontextmanager

@@ -6,8 +6,8 @@ import pytest
 
 from node.access.rules import Credential
 from node.quorum_loss.reports import RecoveryRefused
+from tests.support.in_process.lost_disks import COMMITTED, FIVE, D, E, created_on
 from tests.support.in_process.runtime import MAIN, A, B, C, InProcessCluster, number, simulated
-from tests.unit.membership.test_rejoin_by_repository import COMMITTED, FIVE, D, E, created_on
 
 
 @simulated

@@ -10,11 +10,10 @@ from node.protocol.consensus.outcome import DELEGATED, Base, Outcome
 from node.protocol.messages import Delegate, Prepare
 from node.protocol.model.ids import RefName
 from node.replica.transactions.settling import SETTLE_EVERY_S
-from tests.support.in_process.moves import Placed
+from tests.support.in_process.moves import Placed, hand_over
+from tests.support.in_process.outcomes import ABORTED, COMMITTED, UNKNOWN, ask
 from tests.support.in_process.runtime import NAME, A, B, C, InProcessCluster, simulated
 from tests.support.waiting import until
-from tests.unit.replica.test_handovers import hand_over
-from tests.unit.replica.test_settling import ABORTED, COMMITTED, UNKNOWN, ask
 
 TOPIC = RefName("refs/heads/topic")
 HOP_S = 0.01

@@ -12,10 +12,9 @@ from node.protocol.model.reasons import Reason
 from node.service.routing import RoutedRequest
 from node.service.write.command import Command
 from node.service.write.writes import SUBMISSIONS_MAX
+from tests.support.in_process.outcomes import ABORTED, COMMITTED, UNKNOWN, lose, record_of, vanish
 from tests.support.in_process.runtime import MAIN, NAME, A, B, C, InProcessCluster, oid, push_to, simulated
 from tests.support.waiting import until
-from tests.unit.replica.test_records import record_of, vanish
-from tests.unit.replica.test_settling import ABORTED, COMMITTED, UNKNOWN, lose
 
 TXN = as_forwarded(TxnId("20270101-5d0c41f2a6b97e83c1d4"))
 

@@ -30,10 +30,10 @@ from node.protocol.model.names import RepositoryName
 from node.protocol.recovery import snapshot
 from node.protocol.unset import UNSET
 from tests.support.in_process.insides import rows
-from tests.support.in_process.moves import LARGE, Placed
+from tests.support.in_process.lost_disks import lose_disk, restored
+from tests.support.in_process.moves import LARGE, Placed, hand_over
 from tests.support.in_process.runtime import NAME, simulated
 from tests.support.values.lfs import file_of, upload
-from tests.unit.membership.test_rejoin_by_repository import lose_disk, restored
 
 LOGO = b"a large file"
 
@@ -44,16 +44,6 @@ def about(message, *kinds):
 
 def with_logo(cluster):
     return {node for node, box in cluster.boxes.items() if file_of(LOGO).sha256 in box.store.files.whole}
-
-
-async def hand_over(cluster):
-    """Replaces ``leaver`` with ``spare``, and prevents the rebalancers from undoing the move."""
-    old, runtime = cluster.voters(), cluster[cluster.first].runtime
-    nodes = (cluster.first, cluster.second, cluster.spare)
-    for box in cluster.boxes.values():
-        place = box.runtime.nodes.place
-        box.runtime.nodes.place = lambda key, place=place: nodes if key == NAME.key else place(key)
-    await runtime.placement.rebalancer.handovers.hand_over(NAME.key, old, old.successor(nodes, runtime.nodes.version))
 
 
 @simulated

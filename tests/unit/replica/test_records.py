@@ -3,28 +3,17 @@
 import asyncio
 
 from node.access.rules import Credential
-from node.ports.journal import TransactionRecord
 from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.messages import Abort, Commit, Message, Prepare, Vote
 from node.protocol.model.ids import NodeId, RefName, TxnId
 from tests.support.in_process.insides import transactions
+from tests.support.in_process.outcomes import record_of, vanish
 from tests.support.in_process.runtime import NAME, A, B, C, InProcessCluster, cluster_with_repository, simulated
 from tests.support.waiting import until
 
 COMMITTED, ABORTED, UNKNOWN = OutcomeKind.COMMITTED, OutcomeKind.ABORTED, OutcomeKind.UNKNOWN
 MAIN_OTHER = RefName("refs/heads/other")
 QUICK = 0.001
-
-
-async def record_of(cluster: InProcessCluster, node: NodeId, txn: TxnId) -> TransactionRecord:
-    record = await cluster[node].service.outcomes.transaction(txn, by=Credential())
-    assert isinstance(record, TransactionRecord)
-    return record
-
-
-async def vanish(cluster: InProcessCluster, push: "asyncio.Task[object]", node: NodeId) -> None:
-    await cluster[node].crash()
-    await asyncio.gather(push, return_exceptions=True)
 
 
 @simulated

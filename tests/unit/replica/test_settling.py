@@ -3,32 +3,21 @@
 import asyncio
 import random
 from collections import Counter
-from collections.abc import Callable
 from dataclasses import replace
 
 import pytest
 
 from node.access.rules import Credential
 from node.ports.errors import NodeError, VersionNotReached
-from node.ports.journal import TransactionRecord
 from node.protocol.consensus.outcome import DELEGATED, Base, Outcome, OutcomeKind
 from node.protocol.messages import Abort, Claim, Commit, Message, Prepare, Query, Vote
 from node.protocol.model.ids import NodeId, RefName, RepoId, TxnId
 from node.replica.transactions.settling import SETTLE_EVERY_S
+from tests.support.in_process.outcomes import ABORTED, COMMITTED, QUICK, UNKNOWN, ask, lose
 from tests.support.in_process.runtime import NAME, A, B, C, InProcessCluster, cluster_with_repository, simulated
 from tests.support.waiting import until
 
-COMMITTED, ABORTED, UNKNOWN = OutcomeKind.COMMITTED, OutcomeKind.ABORTED, OutcomeKind.UNKNOWN
 OTHER = RefName("refs/heads/other")
-QUICK = 0.001
-
-
-def lose(cluster: InProcessCluster, lost: Callable[[NodeId, NodeId, Message], bool] = lambda *_: False) -> None:
-    cluster.network.rule = lambda sender, to, message: None if lost(sender, to, message) else QUICK
-
-
-async def ask(cluster: InProcessCluster, node: NodeId, told: Outcome) -> TransactionRecord:
-    return await cluster[node].service.outcomes.at(told.txn, told.base, by=Credential())
 
 
 async def lose_disk(cluster: InProcessCluster, node: NodeId) -> None:

@@ -12,9 +12,9 @@ from node.ports.errors import AccessRefused
 from node.protocol.model.ids import ZERO_OID
 from node.service.access.authorizer import EVERYBODY
 from node.service.write.command import Command
+from tests.support.in_process.accounts import TARGET, WEB, account, with_web
 from tests.support.in_process.names import committed
 from tests.support.in_process.runtime import OPERATOR, A, InProcessCluster, push_to, simulated
-from tests.unit.service.test_names import TARGET, WEB, account, with_web
 
 
 @simulated

@@ -1,7 +1,6 @@
 """Tests the repository list, renames and the trash with a simulated clock (N1–N6)."""
 
 import asyncio
-from contextlib import asynccontextmanager
 
 import pytest
 
@@ -16,36 +15,13 @@ from node.protocol.messages import Prepare, Promise
 from node.protocol.model.change import ChangeKind
 from node.protocol.model.reasons import Reason
 from node.protocol.model.table import SMALL_MAX, Table
-from node.service.admin.access_edits import TokenRequest
 from node.service.read.reads import Consistency
 from tests.support.fakes.fakes import LATENCY_S
+from tests.support.in_process.accounts import SITE, TARGET, WEB, account, holder, with_web
 from tests.support.in_process.levels import at_level_1
 from tests.support.in_process.names import Client, committed, parse, race
 from tests.support.in_process.runtime import OPERATOR, A, B, C, InProcessCluster, simulated
 from tests.support.waiting import until
-
-WEB, SITE = "acme/web", "acme/site"
-TARGET = "https://ci.example.org"
-
-
-@asynccontextmanager
-async def with_web(**settings):
-    async with InProcessCluster(**{"trash_days": 7, **settings}) as cluster:
-        client = Client(cluster)
-        committed(await client.create(WEB))
-        committed(await client.push(WEB, 1))
-        await cluster.settle(1)
-        yield cluster, client
-
-
-async def account(cluster, name):
-    await cluster[A].service.edits.edit(OPERATOR, {name: {"kind": "user"}})
-    return await holder(cluster, name, "all")
-
-
-async def holder(cluster, name, may="write"):
-    made = await cluster[A].service.edits.create_token(OPERATOR, TokenRequest(name, "t", may, None, False))
-    return Client(cluster, B, Credential.of(made.secret))
 
 
 def hide_list(cluster, node):

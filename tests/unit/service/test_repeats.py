@@ -18,9 +18,9 @@ from node.service.write import identical_pushes, repeats
 from node.service.write.command import Arrival, Command
 from node.service.write.repeats import digest_of_client, key_of
 from tests.support.in_process.names import Client, committed
+from tests.support.in_process.outcomes import lose
 from tests.support.in_process.runtime import MAIN, NAME, A, B, C, InProcessCluster, oid, push_to, simulated
 from tests.support.waiting import until
-from tests.unit.replica.test_settling import lose
 
 COMMITTED, REJECTED, UNKNOWN = OutcomeKind.COMMITTED, OutcomeKind.REJECTED, OutcomeKind.UNKNOWN
 TOPIC, ADA, BOB = "refs/heads/topic", Credential("ada"), Credential("bob")

@@ -1,7 +1,7 @@
 """The forms that manage accounts, groups, grants, visibility and webhooks."""
 
 import re
-from collections.abc import AsyncIterator, Callable
+from collections.abc import Callable
 from html import unescape
 from pathlib import Path
 from typing import Any, NamedTuple
@@ -11,18 +11,30 @@ import pytest
 from api.web import page_request
 from api.web.admin import owners
 from node.access.records import Removed
-from node.config import Issuer
 from node.service.admin.access_edits import TokenRequest
-from tests.support.asgi import Answer
+from tests.support.in_process.admin_pages import (
+    ACCOUNTS,
+    ACME,
+    BOB,
+    GROUPS,
+    HOOK,
+    HOOKS,
+    SETTINGS,
+    admin_site,
+    confirm,
+)
 from tests.support.in_process.runtime import OPERATOR
-from tests.support.in_process.site import Visitor, WebSite, site, words
+from tests.support.in_process.site import WebSite, site, words
 
 pytestmark = pytest.mark.usefixtures("unpaced_queries")
 
-ACCOUNTS, GROUPS, HOOKS, SETTINGS = "/-/admin/accounts", "/-/admin/groups", "/-/admin/webhooks", "/ada/web/settings"
-BOB, ACME, TARGET = f"{ACCOUNTS}/bob", f"{GROUPS}/acme", "https://ci.example.org"
-HOOK = {"do": "add", "name": "ci", "url": f"{TARGET}/secret-path", "repos": "ada/web, ada/*", "format": "slack"}
 KEY = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIOMqqnkVzrm0SdG6UOoqKLsabgH5C9okWi0dh2l9GKJl"
+
+
+@pytest.fixture
+async def here(tmp_path):
+    async with admin_site(tmp_path) as made:
+        yield made
 
 
 class Step(NamedTuple):
@@ -58,19 +70,6 @@ STEPS = (
     Step(ACME, {"do": "remove"}, True, lambda now: now.records["acme"] == Removed()),
     Step(BOB, {"do": "remove"}, True, lambda now: now.records["bob"] == Removed()),
 )
-
-
-@pytest.fixture
-async def here(tmp_path: Path) -> AsyncIterator[WebSite]:
-    corp = Issuer(name="corp", url="http://127.0.0.1:1", audience="gitquorum")  # no test contacts this issuer
-    async with site(tmp_path, hook_targets=(TARGET,), issuers=(corp,)) as made:
-        await made.edit({"ada": {"kind": "user"}})
-        await made.create("ada/web")
-        yield made
-
-
-async def confirm(visitor: Visitor, path: str, fields: dict[str, str], **more: Any) -> Answer:
-    return await visitor.post(path, {**fields, "sure": "yes", "token": visitor.token}, **more)
 
 
 async def records(here: WebSite) -> Any:

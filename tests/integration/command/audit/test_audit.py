@@ -5,9 +5,7 @@ import csv
 import io
 import json
 import sqlite3
-from collections.abc import Iterable, Mapping
 from contextlib import closing
-from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
@@ -17,32 +15,20 @@ from node.__main__ import main
 from node.access.log import blobs_of
 from node.access.records import ACCESS_REPOSITORY
 from node.access.rules import Credential
-from node.command.audit.audit import AuditFilter, records_of, write
+from node.command.audit.audit import records_of
 from node.command.audit.proof import Proofs
-from node.command.audit.writers import Csv, Json, Text, Writer
+from node.command.audit.writers import Csv, Json, Text
 from node.command.integrity.journals import copied
-from node.config import Config
-from node.protocol.consensus.acceptor import CommitOp
-from node.protocol.messages import HistoryEntry
-from node.protocol.model.ids import ZERO_OID, Oid
+from node.protocol.model.ids import ZERO_OID
 from node.service.write.command import Command
 from node.storage.journal.journal import SqliteJournal
+from tests.support.audit import Capture, Recorded, keep, lines, run
 from tests.support.in_process.git_node import git, git_node
 from tests.support.in_process.runtime import MAIN, NAME, A, B, InProcessCluster, oid, push_to, simulated
 from tests.support.values.access import user
 from tests.support.values.old_history import compress, small_blocks
 
-Capture = pytest.CaptureFixture[str]
 OPERATOR = Credential(operator=A)
-
-
-@dataclass
-class Recorded:
-    """The signed history of a cluster, and the access records in its packs."""
-
-    entries: list[HistoryEntry] = field(default_factory=list)
-    blobs: Mapping[Oid, bytes] = field(default_factory=dict)
-    config: Config = None  # type: ignore[assignment]
 
 
 @simulated
@@ -63,14 +49,6 @@ async def live(recorded: Recorded) -> None:
         recorded.config = cluster.config(A)
 
 
-async def keep(entries: Iterable[HistoryEntry], folder: Path) -> None:
-    journal = SqliteJournal.open(folder, node=A, cluster="test")
-    for entry in entries:
-        change = entry.change
-        await journal.write(CommitOp(change.repository, change), at_ms=1, certificate=entry.certificate)
-    await journal.close()
-
-
 @pytest.fixture(scope="module")
 def recorded() -> Recorded:
     made = Recorded()
@@ -87,19 +65,6 @@ def disk(recorded: Recorded, tmp_path: Path) -> Path:
 def edit(disk: Path, statement: str, *values: object) -> None:
     with closing(sqlite3.connect(disk / ".journal" / "journal.sqlite")) as db, db:
         assert db.execute(statement, values).rowcount == 1
-
-
-def run(recorded: Recorded, disk: Path, writer: Writer, **wanted: Any) -> int:
-    """Runs the audit and returns the number of entries that fail verification."""
-    with copied(disk) as db:
-        encryption = {"node": A, "encrypted": True}
-        return write(db, Proofs(recorded.config), lambda oids: recorded.blobs, AuditFilter(**wanted), writer, encryption)
-
-
-def lines(recorded: Recorded, disk: Path, capsys: Capture, **wanted: Any) -> list[dict[str, Any]]:
-    run(recorded, disk, Json(), **wanted)
-    changes: list[dict[str, Any]] = json.loads(capsys.readouterr().out)["changes"]
-    return changes
 
 
 def test_every_change_is_shown_with_its_author_and_origin(recorded: Recorded, disk: Path, capsys: Capture) -> None:

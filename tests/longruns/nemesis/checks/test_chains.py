@@ -7,20 +7,9 @@ import pytest
 
 from tests.longruns.nemesis.checks.bad_histories import parse
 from tests.longruns.nemesis.checks.chains import Change, Fault, Request, check_chains, replay
-from tests.longruns.nemesis.history import ZERO, Operation, Update
+from tests.longruns.nemesis.history import ZERO, Operation
+from tests.support.values.chains import MAIN_A, created, update
 
-
-def created(transaction: str = "t1") -> Change:
-    return Change(1, "d1", "d0", "create", (Request(transaction, ()),))
-
-
-def update(version: int, *changed: tuple[str, str, str], transaction: str = "") -> Change:
-    """Returns an update that is based on the digest of the previous version."""
-    updates = tuple(Update(ref, old, new) for ref, old, new in changed)
-    return Change(version, f"d{version}", f"d{version - 1}", "update", (Request(transaction or f"x{version}", updates),))
-
-
-MAIN_A = update(2, ("main", ZERO, "a"))
 MAIN_B = update(3, ("main", "a", "b"))
 EPOCH = """
 A 0–1 create =committed v1

@@ -9,8 +9,8 @@ from tests.longruns.nemesis.checks.chains import Fault, check_chains
 from tests.longruns.nemesis.checks.linearizability import Verdict, check
 from tests.longruns.nemesis.checks.pushes import check_pushes
 from tests.longruns.nemesis.checks.repository_model import RepositoryModel, calls_of
-from tests.longruns.nemesis.checks.test_chains import MAIN_A, created, update
 from tests.longruns.nemesis.history import ZERO, Post
+from tests.support.values.chains import MAIN_A, created, update
 
 AGAIN = [MAIN_A, update(3, ("main", "a", ZERO)), update(4, ("main", ZERO, "a"))]
 

@@ -4,7 +4,7 @@ import re
 
 from api.github.app import ROUTES
 from tests.support.asgi import ask
-from tests.unit.api.test_authorization import (
+from tests.support.authorization import (
     ADMINS,
     ANYBODY,
     COLUMNS,

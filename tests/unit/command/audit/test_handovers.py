@@ -13,9 +13,9 @@ from node.command.audit.cluster import list_blobs
 from node.command.audit.writers import Json
 from node.command.integrity.journals import copied
 from node.config import Config
-from tests.integration.command.audit.test_audit import Recorded, keep, lines, run
+from tests.support.audit import Recorded, keep, lines, run
+from tests.support.in_process.partial_copies import Placed
 from tests.support.in_process.runtime import A, B, simulated
-from tests.unit.service.test_partial_copies import Placed
 
 
 @simulated

@@ -13,7 +13,7 @@ from node.command.audit.writers import Json, Text
 from node.protocol.model.ids import ZERO_OID
 from node.protocol.model.names import RepositoryName
 from node.service.write.command import Command
-from tests.integration.command.audit.test_audit import Recorded, keep, lines, run
+from tests.support.audit import Recorded, keep, lines, run
 from tests.support.in_process.runtime import OPERATOR, A, InProcessCluster, oid, push_to, simulated
 from tests.support.values.access import user
 

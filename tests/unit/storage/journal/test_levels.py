@@ -1,15 +1,14 @@
 """The journal's format changes with the cluster level, in a single transaction (U3)."""
 
 import signal
-import sqlite3
 import subprocess
 import sys
-from contextlib import closing
 
 from node.protocol.levels import FINAL, HIGHEST, INITIAL, Levels
 from node.protocol.recovery.epochs import MemberState
 from node.storage.journal import levels
 from node.storage.journal.journal import SqliteJournal
+from tests.support.journal_sql import sql
 
 KILLED_AT_COMMIT = """
 import os, signal, sqlite3, sys
@@ -32,11 +31,6 @@ async def reopened(folder, *raised):
         return journal.levels.current
     finally:
         await journal.close()
-
-
-def sql(folder, statement):
-    with closing(sqlite3.connect(folder / ".journal/journal.sqlite", isolation_level=None)) as db:
-        return db.execute(statement).fetchall()
 
 
 async def test_preparing_for_a_higher_level_upgrades_the_journal_format(tmp_path):

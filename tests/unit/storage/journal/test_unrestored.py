@@ -8,7 +8,7 @@ from node.protocol.model.ids import Position, digest_of
 from node.protocol.model.quorum import VoterSet
 from node.protocol.recovery.epochs import MemberState
 from node.storage.journal.journal import SqliteJournal
-from tests.unit.storage.journal.test_levels import sql
+from tests.support.journal_sql import sql
 
 
 @asynccontextmanager

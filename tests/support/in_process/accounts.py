@@ -1,0 +1,31 @@
+"""An in-process cluster with one repository, and clients that hold tokens for it."""
+
+from contextlib import asynccontextmanager
+
+from node.access.rules import Credential
+from node.service.admin.access_edits import TokenRequest
+from tests.support.in_process.names import Client, committed
+from tests.support.in_process.runtime import OPERATOR, A, B, InProcessCluster
+
+WEB, SITE = "acme/web", "acme/site"
+TARGET = "https://ci.example.org"
+
+
+@asynccontextmanager
+async def with_web(**settings):
+    async with InProcessCluster(**{"trash_days": 7, **settings}) as cluster:
+        client = Client(cluster)
+        committed(await client.create(WEB))
+        committed(await client.push(WEB, 1))
+        await cluster.settle(1)
+        yield cluster, client
+
+
+async def account(cluster, name):
+    await cluster[A].service.edits.edit(OPERATOR, {name: {"kind": "user"}})
+    return await holder(cluster, name, "all")
+
+
+async def holder(cluster, name, may="write"):
+    made = await cluster[A].service.edits.create_token(OPERATOR, TokenRequest(name, "t", may, None, False))
+    return Client(cluster, B, Credential.of(made.secret))
