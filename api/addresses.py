@@ -10,5 +10,6 @@ REST_ROOTS = RESERVED - {SYSTEM, "operator", "anonymous", "everybody", "all", "r
 def transaction_path(outcome: Outcome) -> str:
     """Returns a transaction's URL path. It includes the repository and base version, so any node can answer even if all
     records of the transaction are lost. Repository names need no escaping."""
-    path, base = f"/transactions/{outcome.txn}", outcome.base
+    path = f"/transactions/{outcome.txn}"
+    base = outcome.base
     return f"{path}?repo={base.repository}&base={base.version}" if base else path

@@ -97,7 +97,8 @@ def create_app(
     ssh: SshContext | None = None,
 ) -> FastAPI:
     """Builds the application that serves the node's HTTP port. ``isolation`` is passed only if failure drills are enabled."""
-    sampler, request_log = Sampler(config), request_log or RequestLog()
+    sampler = Sampler(config)
+    request_log = request_log or RequestLog()
 
     @asynccontextmanager
     async def lifespan(app: FastAPI) -> AsyncIterator[None]:
@@ -116,7 +117,8 @@ def create_app(
     app = _Application(lifespan, request_log, routed, web, smart_http, replicate, lfs)
     if forwarding is not None:
         app.forwarded = RequestMiddleware(_forwarded(app, config, forwarding, ssh), request_log, "peer")
-    repositories, rate_limiter = RepositoryRoutes(service, config), RateLimiter(config)
+    repositories = RepositoryRoutes(service, config)
+    rate_limiter = RateLimiter(config)
     backend = Backend(service, config, rest_workers)
     app.github = GitHubApi(backend, rate_limiter, request_log, web, routed)
     routers = [

@@ -174,7 +174,8 @@ class Authorizer:
         self._rate_limiter = rate_limiter
 
     async def __call__(self, request: Request) -> None:
-        access, path = self._access(), request.scope["route"].path
+        access = self._access()
+        path = request.scope["route"].path
         needs = self._routes.get((request.method, path))
         if needs is None:
             raise problem("forbidden", "The request is refused because no access rule is defined for this path.")
@@ -190,7 +191,8 @@ class Authorizer:
                 found = await access.resolve(named(request), by)
                 name = request.state.name = nearest(access, found, request.scope) if has_outpost_route(path) else found
             elif path.startswith(("/scrub/", "/repair/")) and access.state.lists.enabled:
-                lists, typed = access.state.lists, named(request)
+                lists = access.state.lists
+                typed = named(request)
                 is_id = lists.get(typed.key) and not lists.holder(typed.key)  # alarms print ids; a name wins over an id
                 by_name = lists.resolve(typed, access.state.detour(typed.key))
                 request.state.name = typed if is_id or "id" in request.query_params else by_name

@@ -11,7 +11,8 @@ _NATIVE = frozenset(f"/repos/{{owner}}/{{repo}}/{part}" for part in ("refs", "co
 _GITHUB = "/api/v3/repos/{owner}/{repo}/"
 _SETTINGS = ("keys", "hooks", "collaborators", "invitations", "teams", "topics", "vulnerability", "branches/{ref}/protection")
 _METADATA = ("statuses", "releases", "commits/{rev}/status")
-_CONSISTENCY, _MIN_VERSION = CONSISTENCY_HEADER.lower().encode(), MIN_VERSION_HEADER.lower().encode()
+_CONSISTENCY = CONSISTENCY_HEADER.lower().encode()
+_MIN_VERSION = MIN_VERSION_HEADER.lower().encode()
 
 
 def has_outpost_route(path: str) -> bool:

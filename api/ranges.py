@@ -47,13 +47,16 @@ class Part:
         last = b""
         async with aclosing(pieces):
             async for piece in pieces:
-                start, stop = max(self.first - at, 0), min(self.end - at, len(piece))
+                start = max(self.first - at, 0)
+                stop = min(self.end - at, len(piece))
                 at += len(piece)
                 if start < stop and at >= self.end:
                     if isinstance(piece, Stored):
-                        last, stop = os.pread(piece.file.fileno(), 1, piece.at + stop - 1), stop - 1
+                        last = os.pread(piece.file.fileno(), 1, piece.at + stop - 1)
+                        stop = stop - 1
                     else:
-                        last, stop = piece[start:stop], start
+                        last = piece[start:stop]
+                        stop = start
                 if start < stop:
                     yield Stored(piece.file, piece.at + start, stop - start) if isinstance(piece, Stored) else piece[start:stop]
                 if self.end <= at and self.end < self.size_bytes:

@@ -10,7 +10,8 @@ from node.config import Config
 BURST_S = 10.0
 """The burst size: a client may send this many seconds' worth of requests at once."""
 CLIENTS_MAX = 10_000
-ARCHIVES_BURST, ARCHIVE_INTERVAL_S = 30, 2
+ARCHIVES_BURST = 30
+ARCHIVE_INTERVAL_S = 2
 
 
 class TokenBuckets:

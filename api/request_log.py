@@ -118,7 +118,8 @@ class RequestLog:
 
     def end(self, log_entry: RequestLogEntry, scope: Scope) -> None:
         """Counts and logs a request whose response has ended or was abandoned."""
-        status, route = log_entry.status, log_entry.route
+        status = log_entry.status
+        route = log_entry.route
         log_entry.classify("unknown")
         if status == 401 and all(name not in _CREDENTIALS for name, _ in scope["headers"]):
             return  # git always tries without credentials first

@@ -64,10 +64,12 @@ class SearchRoutes:
         """Find lines in the text files of one revision."""
         if self._workers is None:
             raise problem("no-such-path", "This node does not serve the contents of repositories.")
-        contents, client = self._service.contents, client_of(self._service.access, request.state.who, request.scope)
+        contents = self._service.contents
+        client = client_of(self._service.access, request.state.who, request.scope)
         register = await self._service.reads.read(name, fresh.consistency, fresh.at_least, client=client)
         require_complete(register)
-        folder, at = await contents.folder(register), rev_of(register, rev)
+        folder = await contents.folder(register)
+        at = rev_of(register, rev)
         target = str(folder.path), folder.copy, at.word, at.oid, path.strip("/")
         result = await self._workers.run(
             Search(*target, query=q, regex=regex, ignore_case=ignore_case, matches_max=limit), client

@@ -40,11 +40,13 @@ def chosen_site(config: Config, scope: Scope) -> str:
 
 
 def _other_address(config: Config, scope: Scope, public: SplitResult) -> str | None:
-    headers, proxied = dict(scope["headers"]), _shows_proxy(scope["headers"])
+    headers = dict(scope["headers"])
+    proxied = _shows_proxy(scope["headers"])
     host = (headers.get(b"x-forwarded-host") or headers.get(b"host", b"")).partition(b",")[0].strip()
     try:
         asked = urlsplit(f"//{host.decode('ascii')}")
-        name, port = canonical_host(asked.hostname or ""), asked.port
+        name = canonical_host(asked.hostname or "")
+        port = asked.port
     except ValueError:
         return None
     is_public = name == canonical_host(public.hostname or "")

@@ -45,7 +45,8 @@ class SubPath:
         """Strips the prefix from the request. The returned ``send`` adds the prefix to REST links; pages already include it."""
         if self._parts[1] in _ROUTES:
             return send
-        parts, count = scope["path"].split("/"), len(self._parts)
+        parts = scope["path"].split("/")
+        count = len(self._parts)
         if parts[:count] == self._parts and not self._is_owner(scope, "".join(parts[count : count + 1])):
             scope["path"] = "/" + "/".join(parts[count:])  # raw_path keeps the prefix; it is used only to check escapes
 

@@ -25,7 +25,8 @@ from tests.support.cluster.lab import Lab, lab, machine, spread, tell
 from tests.support.waiting import wait
 
 CASES = ("dead voter", "dead coordinator", "frozen voter", "frozen coordinator")
-COORDINATOR, VOTER = 1, 3
+COORDINATOR = 1
+VOTER = 3
 AVOID_S = 30.0
 NODES = (1, 2, 3)
 
@@ -52,7 +53,8 @@ class Balanced:
         if done.fate is Fate.ACKNOWLEDGED:
             self.tip = oid
         elif done.fate is Fate.UNKNOWN:
-            self.tip, self.branch = ZERO, self.branch + 1
+            self.tip = ZERO
+            self.branch = self.branch + 1
         return done
 
 

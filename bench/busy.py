@@ -44,7 +44,8 @@ from tests.support.cluster.lab import Lab, lab, machine, tell
 from tests.support.cluster.people import Person
 
 COMMAND_TIMEOUT_S = 240.0
-STALL_S, BETWEEN_STALLS_S = 5.0, 1.0
+STALL_S = 5.0
+BETWEEN_STALLS_S = 1.0
 COUNTED_SYNC_S = 0.2
 TAGS = 5000
 MB = 1_000_000
@@ -60,7 +61,9 @@ class Clients:
         self.seconds: dict[str, list[float]] = defaultdict(list)
         self.errors: dict[str, Counter[str]] = defaultdict(Counter)
         self.figures: dict[str, float] = {}
-        self._source, self._create, self._numbers = folder, create, count()
+        self._source = folder
+        self._create = create
+        self._numbers = count()
         git("init", "--quiet", "--bare", str(folder), cwd=folder.parent)
         (self._main,) = self.commits(1)
         self.urls = self._repository()
@@ -136,7 +139,8 @@ def usual(clients: Clients, nodes: int = 3, size: int = 200) -> list[Job]:
 
 def many_tags(clients: Clients) -> list[Job]:
     """One client pushes the tags, while four push commits and three read."""
-    pushed, tagged = Event(), clients.tagged(TAGS)
+    pushed = Event()
+    tagged = clients.tagged(TAGS)
 
     def push_tags() -> None:
         clients.run("tags", "-C", tagged, "push", "--quiet", clients.urls[0], "refs/tags/*:refs/tags/*")
@@ -303,7 +307,9 @@ CASES: dict[str, Callable[[Clients, Lab], None]] = {
 
 
 def main() -> int:
-    options, cases, baselines = _options(), {}, {}
+    options = _options()
+    cases = {}
+    baselines = {}
     with tempfile.TemporaryDirectory(prefix="gitquorum-busy-") as scratch:
         (folder := Path(scratch)).chmod(0o755)  # the baseline's web server runs as another user
         library = slow_syncs.build(folder)

@@ -22,7 +22,8 @@ TAGS = 100
 
 
 def main() -> None:
-    options, medians = _options(), {}
+    options = _options()
+    medians = {}
     with lab(options.broker, access="tokens") as cluster, apart(cluster) as distance:
         headers = {"Authorization": f"Bearer {Person.add(cluster, 'bench').token}"}
         for name, workload in (("push", pushes), ("list", listings)):

@@ -18,13 +18,17 @@ from tests.support.cluster.harness import git
 from tests.support.cluster.lab import lab, machine, tell
 from tests.support.github import file
 
-WARM_UP, FOLDERS, COMMITS = 3, 50, 1000
+WARM_UP = 3
+FOLDERS = 50
+COMMITS = 1000
 STATUS = {"state": "success", "context": "ci/test", "target_url": "https://ci.example.org/42"}
 
 
 class Server:
     def __init__(self, url, prefix, token):
-        self.url, self.prefix, self.authorization = url, prefix, f"token {token}"
+        self.url = url
+        self.prefix = prefix
+        self.authorization = f"token {token}"
         self.http = urllib3.PoolManager(headers={"Authorization": self.authorization}, retries=False, timeout=60)
         self.ms = defaultdict(list)
 

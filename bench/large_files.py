@@ -23,7 +23,8 @@ from tests.support.cluster.lab import machine, peak_mib, tell
 MIB = 1024**2
 DEFAULT_MIB, DEFAULT_SHA256 = 4096, "8479e43911dc45e89f934fe48d01297e16f51d17aa561d4d1c216b1ae0fcddca"
 """The file contains only zeros, so the hash for the default size is known."""
-STOPPED_S, RUNNING_S = 0.49, 0.01
+STOPPED_S = 0.49
+RUNNING_S = 0.01
 TIMEOUT_S = 3600.0
 
 Peaks = dict[str, list[int]]

@@ -29,7 +29,8 @@ from tests.support.waiting import wait
 MIB = 1024**2
 NODES = (1, 2, 3)
 TIMEOUT_S = 4 * 3600.0
-NODE_MIB_MAX, IMPORT_RATIO_MAX = 250, 2.0
+NODE_MIB_MAX = 250
+IMPORT_RATIO_MAX = 2.0
 
 
 def many_bytes(path: Path, mib: int, commit_mib: int) -> Path:
@@ -82,14 +83,19 @@ class Move:
     """Takes one repository through all steps."""
 
     def __init__(self, cluster: Lab, folder: Path, source: Path) -> None:
-        self._cluster, self._folder, self._source = cluster, folder, source
-        self._name, self._url = f"acme/{source.name}", cluster.node(1).url
+        self._cluster = cluster
+        self._folder = folder
+        self._source = source
+        self._name = f"acme/{source.name}"
+        self._url = cluster.node(1).url
         self._environment = git_environment(HOME=str(folder), TMPDIR=str(folder), GITQUORUM_HOME=str(cluster.home.folder))
         self._steps: dict[str, dict[str, float | bool]] = {}
         self._node_mib = 0
 
     def run(self) -> dict[str, object]:
-        name, backups, clone = self._name, self._folder / "backups", self._folder / "clone.git"
+        name = self._name
+        backups = self._folder / "backups"
+        clone = self._folder / "clone.git"
         stock_s = stock_git_s(self._source, self._folder)
         importing = self._gitquorum("repo", "import", str(self._source), name)
         import_s = self._time(importing)
@@ -137,7 +143,9 @@ class Move:
     def _sweep(self) -> None:
         """Kills the nodes when the sweep has stored its first piece. A small repository has no pieces, and is killed at
         once."""
-        cluster, path, marked_at = self._cluster, f"/repos/{self._name}/sweep", time.monotonic()
+        cluster = self._cluster
+        path = f"/repos/{self._name}/sweep"
+        marked_at = time.monotonic()
         assert request(self._url, "POST", path, body={"now": False}).ok
 
         def has_begun() -> bool:
@@ -145,7 +153,8 @@ class Move:
             return bool(state["done_bytes"] or not state["running"] or state["size"] <= PIECE_BYTES)
 
         wait(has_begun, TIMEOUT_S, "the sweep has stored a piece", 0.2)
-        killed, kill_s = request(self._url, "GET", path).body["running"], time.monotonic() - marked_at
+        killed = request(self._url, "GET", path).body["running"]
+        kill_s = time.monotonic() - marked_at
         self._note_memory()
         for number in NODES:
             cluster.kill(number)

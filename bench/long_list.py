@@ -40,9 +40,12 @@ from tests.support.cluster.idle_repositories import Idlers, keys_of, list_idlers
 from tests.support.cluster.lab import Lab, keeping_logs, lab, machine
 from tests.support.waiting import wait
 
-BUILDING, BUILT = "building the list index", "list index built"
+BUILDING = "building the list index"
+BUILT = "list index built"
 PEAK_MIB_MAX = 250
-STEADY, LOST, DRAINED = 1, 2, 4
+STEADY = 1
+LOST = 2
+DRAINED = 4
 PER_CHANGE = 40
 """With this many entries in each change, a snapshot of a long list is shorter than its history, as it is in a real cluster."""
 REPOSITORIES = {"rejoin": 2000, "upgrade": 150}
@@ -51,7 +54,8 @@ REPOSITORIES = {"rejoin": 2000, "upgrade": 150}
 def rejoin(options: argparse.Namespace) -> dict[str, object]:
     with lab(nodes=4) as cluster, keeping_logs(cluster):
         _tell("adding names and repositories")
-        everyone, models = [NodeId(node.id) for node in cluster.nodes], dict[VoterSet, str]()
+        everyone = [NodeId(node.id) for node in cluster.nodes]
+        models = dict[VoterSet, str]()
         for name in (f"bench/model-{number}" for number in count()):
             if (voters := _placed(name, everyone)) not in models:
                 models[voters] = cluster.create(name)
@@ -60,7 +64,8 @@ def rejoin(options: argparse.Namespace) -> dict[str, object]:
         write = partial(_add_repositories, options.names, options.repositories, models, commit(ZERO, "idle\n"))
         while_stopped(cluster, sys.executable, write)
         settle(cluster)
-        names, pushed = [name_of(number) for number in range(min(20, options.repositories))], list[tuple[str, Pushed]]()
+        names = [name_of(number) for number in range(min(20, options.repositories))]
+        pushed = list[tuple[str, Pushed]]()
         figures: dict[str, object] = {"names": options.names, "with_content": options.repositories}
         peaks = [node_mib(cluster, LOST)]
 
@@ -80,7 +85,8 @@ def rejoin(options: argparse.Namespace) -> dict[str, object]:
 
         for step in (lose_disk, drain):
             _tell(step.__name__)
-            began_at, ended = time.monotonic(), Event()
+            began_at = time.monotonic()
+            ended = Event()
             with ThreadPoolExecutor(1) as pool:
                 pushing = pool.submit(push_until, ended)
                 try:
@@ -111,8 +117,10 @@ def _add_repositories(
     names: int, repositories: int, models: dict[VoterSet, str], content: tuple[str, bytes], files: list[Path], file: Path
 ) -> None:
     """Writes one node's share. ``models`` has a repository for each set of voters, whose entry the new entries copy."""
-    configs, config = [Config.from_file(each) for each in files], Config.from_file(file)
-    keys, everyone = keys_of(configs), [each.me for each in configs]
+    configs = [Config.from_file(each) for each in files]
+    config = Config.from_file(file)
+    keys = keys_of(configs)
+    everyone = [each.me for each in configs]
     placed = [_placed(name_of(number), everyone) for number in range(repositories)]
     staying = VoterSet.of(node for number, node in enumerate(everyone, 1) if number != DRAINED)
 
@@ -151,7 +159,8 @@ def upgrade(options: argparse.Namespace) -> dict[str, object]:
         cluster = stack.enter_context(released_cluster(options.release))
         stack.enter_context(keeping_logs(cluster))
         seed(cluster)
-        names, url = create(cluster, max(options.repositories, 3)), cluster.node(1).url
+        names = create(cluster, max(options.repositories, 3))
+        url = cluster.node(1).url
         for name in names[1::3]:
             assert request(url, "POST", f"/repos/{name}/rename", body={"to": f"{name}-renamed"}).ok
         for name in names[2::3]:
@@ -159,12 +168,14 @@ def upgrade(options: argparse.Namespace) -> dict[str, object]:
         _tell("adding names")
         while_stopped(cluster, old, partial(_add_names, options.names))
         renamed = [f"{name}-renamed" for name in names[1::3]]
-        before, pushed = _answers(cluster, 1, names + renamed), list[Pushed]()
+        before = _answers(cluster, 1, names + renamed)
+        pushed = list[Pushed]()
         assert len(before["ids"]) > options.names + len(names)
         assert len(before["trash"]) == len(names[2::3])
         assert before["names"][1 : len(names) : 3] == before["names"][len(names) :] == [(200, name) for name in renamed]
         _tell("upgrading")
-        running, ended = [1, 2, 3], Event()
+        running = [1, 2, 3]
+        ended = Event()
 
         def push_until_ended(client: int) -> None:
             while not ended.is_set():
@@ -209,7 +220,8 @@ def _kill_while_building(cluster: Lab) -> int:
 
 def _answers(cluster: Lab, number: int, names: list[str]) -> dict[str, list[object]]:
     """Returns every id with its name and state, the trash, and what each of ``names`` resolves to, through one node."""
-    url, after = cluster.node(number).url, ""
+    url = cluster.node(number).url
+    after = ""
     _wait_for_list(url)
     found: dict[str, list[object]] = {"ids": [], "trash": get(url, "/-/trash?limit=1000").body["repositories"]}
     while after is not None:
@@ -244,7 +256,8 @@ def _wait_for_list(url: str) -> None:
 
 def try_push(cluster: Lab, number: int, name: str) -> Pushed:
     time.sleep(0.1)
-    word, client = str(time.time_ns()), cluster.client(number, name)
+    word = str(time.time_ns())
+    client = cluster.client(number, name)
     try:
         return client.push(f"refs/heads/{word}", ZERO, *commit(ZERO, word))
     finally:

@@ -45,7 +45,9 @@ class Repository:
     """A new repository with ``commits`` commits on its only branch, and ``statuses`` statuses that are spread over them."""
 
     def __init__(self, url: str, name: str, commits: int = 1, statuses: int = 0) -> None:
-        self._url, self._name, self._headers = url, name, authorization(url)
+        self._url = url
+        self._name = name
+        self._headers = authorization(url)
         self._used_bytes = 0
         assert request(url, "POST", "/repos", body={"repo_id": name}).ok
         with tempfile.TemporaryDirectory() as folder:
@@ -92,7 +94,8 @@ def add_asset(url: str, name: str, size: int) -> tuple[Repository, Iterator[Work
 
 
 def delete_release(url: str, name: str, size: int) -> tuple[Repository, Iterator[Work]]:
-    api, ids = Repository(url, name), deque[int]()
+    api = Repository(url, name)
+    ids = deque[int]()
 
     def create(number: int) -> None:
         ids.append(api("POST", "releases", tag_name=f"v{number}", draft=True, body=_notes())["id"])
@@ -127,8 +130,10 @@ WORKLOADS: dict[str, tuple[Callable[[str, str, int], tuple[Repository, Iterator[
 
 def _status_logs(commits: Sequence[str], size: int) -> tuple[bytes, Mapping[RefName, MetadataCommit]]:
     """Builds the pack and the refs that ``size`` writes would leave. Sending each status to a node would take minutes."""
-    now, register = Now.exactly(time.time_ns() // 10**6 - size), Register(RepoId("bench/any"), VoterSet((NodeId("any"),)))
-    builder, tips = PackBuilder(register.object_format, now.best_ms), dict[RefName, MetadataCommit]()
+    now = Now.exactly(time.time_ns() // 10**6 - size)
+    register = Register(RepoId("bench/any"), VoterSet((NodeId("any"),)))
+    builder = PackBuilder(register.object_format, now.best_ms)
+    tips = dict[RefName, MetadataCommit]()
     for number, commit in zip(range(size), cycle(commits)):
         edit = adding(Status(commit, "success", _context(number), None, _job_url(), "operator"))
         if chains.has_doubled(tip := tips.get(edit.ref)):
@@ -167,7 +172,9 @@ def main() -> None:
     parser.add_argument("--scale", type=float, default=1.0, help="multiplies the sizes and the numbers of rounds")
     parser.add_argument("--only", choices=WORKLOADS, help="runs one workload")
     parser.add_argument("--json", action="store_true")
-    options, rows, lines = parser.parse_args(), {}, []
+    options = parser.parse_args()
+    rows = {}
+    lines = []
     signal.signal(signal.SIGTERM, signal.default_int_handler)  # a time limit must also stop the nodes
     with lab(access="tokens") as cluster, keeping_logs(cluster):
         for number, (title, (prepare, base, rounds)) in enumerate(WORKLOADS.items()):
@@ -179,7 +186,8 @@ def main() -> None:
             seconds = measure(works, round(rounds * options.scale), QUIET_S)
             ms = [round(1000 * statistics.mean(seconds[size]), 2) for size in sizes]
             added = [round(statistics.mean(growths[size])) for size in sizes]
-            time_ratio, bytes_ratio = round(ms[1] / ms[0], 2), round(added[1] / added[0], 2)
+            time_ratio = round(ms[1] / ms[0], 2)
+            bytes_ratio = round(added[1] / added[0], 2)
             rows[title] = {"sizes": sizes, "ms": ms, "bytes": added, "time_ratio": time_ratio, "bytes_ratio": bytes_ratio}
             verdict = "" if max(time_ratio, bytes_ratio) <= RATIO_MAX else f"  ABOVE {RATIO_MAX}"
             lines.append(f"{title}, beside {sizes}: {ms} ms, ratio {time_ratio}; {added} bytes, ratio {bytes_ratio}{verdict}")

@@ -25,9 +25,11 @@ from tests.support.cluster.idle_repositories import SEED, list_idlers_in_bulk, s
 from tests.support.cluster.lab import Lab, keeping_logs, lab, machine, peak_mib, tell
 from tests.support.waiting import wait
 
-TIMEOUT_S, BUILD_TIMEOUT_S = 300.0, 3600.0
+TIMEOUT_S = 300.0
+BUILD_TIMEOUT_S = 3600.0
 STARTS = 5
-RATIO_MAX, COMPARED = 1.5, ("start_s", "memory_mb", "create_ms", "rename_ms")
+RATIO_MAX = 1.5
+COMPARED = ("start_s", "memory_mb", "create_ms", "rename_ms")
 
 
 def measure(clusters: Sequence[Lab], rounds: int) -> list[dict[str, float]]:
@@ -71,7 +73,8 @@ def _add_names(cluster: Lab, numbers: range, *, build: bool) -> dict[str, float]
     """Adds the entries. With ``build``, node-1 builds its index of the list again, and the cost of that is returned."""
     settle(cluster)
     processes.stop(cluster.nodes, TIMEOUT_S)
-    began_at, first = time.monotonic(), cluster.node(1)
+    began_at = time.monotonic()
+    first = cluster.node(1)
     if build:
         shutil.rmtree(first.data / FOLDER, ignore_errors=True)
     asyncio.run(list_idlers_in_bulk([Config.from_file(node.config) for node in cluster.nodes], numbers))
@@ -116,7 +119,9 @@ def main() -> None:
     parser.add_argument("--json", action="store_true")
     options = parser.parse_args()
     with ExitStack() as stack:
-        sizes, clusters, added = sorted(options.sizes), [], []
+        sizes = sorted(options.sizes)
+        clusters = []
+        added = []
         for size in sizes:
             clusters.append(cluster := stack.enter_context(lab(nodes=options.nodes)))
             stack.enter_context(keeping_logs(cluster))

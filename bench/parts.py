@@ -22,7 +22,8 @@ from node.client.rest import request
 from tests.support.cluster.lab import Lab, keeping_logs, lab, machine, tell
 from tests.support.waiting import wait
 
-TIMEOUT_S, RATIO_MAX = 120.0, 1.5
+TIMEOUT_S = 120.0
+RATIO_MAX = 1.5
 MEMBER = "person-0"
 
 
@@ -59,7 +60,8 @@ def _seed(cluster: Lab, sizes: list[int]) -> dict[str, str]:
 
 
 def _round(cluster: Lab, size: int, number: int, rounds: int, member: Mapping[str, str]) -> dict[str, float]:
-    group, change = f"group-{size}", {f"person-{1 + number * (size - 1) // rounds}": "write"}
+    group = f"group-{size}"
+    change = {f"person-{1 + number * (size - 1) // rounds}": "write"}
     times = [time.monotonic()]
     for patch in ({group: {"members": change}}, {f"{group}/web": {"grants": change}}):
         _patch(cluster, patch)
@@ -74,7 +76,8 @@ def _burst(cluster: Lab, repository: str, names: range, member: Mapping[str, str
     start = Barrier(len(names) + 1)
 
     def create(number: int) -> int:
-        url, body = cluster.nodes[number % len(cluster.nodes)].url, {"for": repository, "name": f"job-{number}", "minutes": 60}
+        url = cluster.nodes[number % len(cluster.nodes)].url
+        body = {"for": repository, "name": f"job-{number}", "minutes": 60}
         start.wait()
         return request(url, "POST", "/tokens", body=body, headers=member, timeout_s=TIMEOUT_S).status
 
@@ -93,7 +96,8 @@ def main() -> None:
     parser.add_argument("--bursts", type=int, default=20)
     parser.add_argument("--json", action="store_true")
     options = parser.parse_args()
-    sizes, parallel = sorted(options.sizes), options.parallel
+    sizes = sorted(options.sizes)
+    parallel = options.parallel
     with lab(access="tokens") as cluster, keeping_logs(cluster):
         began_at = time.monotonic()
         member = _seed(cluster, sizes)

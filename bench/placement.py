@@ -34,7 +34,8 @@ PATIENCE_S = 600.0
 CALM_S = 12
 """The time after which heartbeats have adapted to a change of the load."""
 GROWTH_MAX = 2.0
-REPLACE_AFTER_S, REPLACED_S = 10, 300
+REPLACE_AFTER_S = 10
+REPLACED_S = 300
 UP_S = 180.0
 """How long six nodes may take to start. ``up`` allows a larger cluster proportionally more time."""
 REPOSITORIES = 31
@@ -45,7 +46,9 @@ ACKNOWLEDGED_SHARE = 0.8
 def traffic(options: argparse.Namespace) -> Results:
     """Uses tokens, so that nodes confirm their access records, and no broker, so that votes are counted as requests too.
     Consecutive pushes go to different repositories, through all nodes in turn."""
-    sizes, rates, misses = sorted(options.nodes), {}, list[str]()
+    sizes = sorted(options.nodes)
+    rates = {}
+    misses = list[str]()
     os.environ["GITQUORUM_REPLACE_AFTER_S"] = str(REPLACE_AFTER_S)
     try:
         for count in sizes:
@@ -92,7 +95,8 @@ def is_created(cluster: Lab, name: str) -> bool:
 
 def each_second(cluster: Lab, ways: Iterable[tuple[int, str] | None]) -> list[Pushed]:
     """Spends one second on each item, and pushes through that node to that repository unless the item is ``None``."""
-    pushes, began_at = [], time.monotonic()
+    pushes = []
+    began_at = time.monotonic()
     for second, way in enumerate(ways, 1):
         if way:
             pushes.append(try_push(cluster, *way))
@@ -132,7 +136,8 @@ def replacement(cluster: Lab, names: Sequence[str], ways: Iterator[tuple[int, st
     ((victim, copies),) = Counter(number for voters in before.values() for number in voters if number != 1).most_common(1)
     affected = [name for name in names if victim in before[name]]
     through = (number for number, _ in ways if number != victim)
-    killed_at, waiting = cluster.kill(victim), set(affected)
+    killed_at = cluster.kill(victim)
+    waiting = set(affected)
     pushes: list[tuple[str, Pushed]] = []
     for name in cycle(affected):
         pushes.append((name, pushed := try_push(cluster, next(through), name)))

@@ -46,7 +46,9 @@ from tests.support.cluster.lab import Lab, keeping_logs, lab, machine, peak_mib,
 from tests.support.waiting import wait
 
 COMPARED = ("start_s", "memory_mb", "edit_ms", "list_ms", "export_ms")
-STARTS, LISTED, FLOODERS = 3, 20, 20
+STARTS = 3
+LISTED = 20
+FLOODERS = 20
 TIP, PACK = commit(ZERO, "first\n")
 
 Work = Callable[[Lab, int], float]
@@ -82,7 +84,9 @@ def _add_records(cluster: Lab, size: int) -> dict[str, float]:
     """Adds the repositories with their records. Node-1 builds the index, as in a migration, and the others get a copy."""
     settle(cluster)
     processes.stop(cluster.nodes, TIMEOUT_S)
-    began_at, first, configs = time.monotonic(), cluster.node(1), [Config.from_file(node.config) for node in cluster.nodes]
+    began_at = time.monotonic()
+    first = cluster.node(1)
+    configs = [Config.from_file(node.config) for node in cluster.nodes]
     for node in cluster.nodes:
         shutil.rmtree(node.data / FOLDER)
     with tempfile.TemporaryDirectory() as folder:
@@ -91,7 +95,8 @@ def _add_records(cluster: Lab, size: int) -> dict[str, float]:
         for config in configs:
             asyncio.run(add_records(config, size, pack, Path(folder), replay=False))
     os.sync()
-    figures, began_at = {"seed_s": time.monotonic() - began_at}, time.monotonic()
+    figures = {"seed_s": time.monotonic() - began_at}
+    began_at = time.monotonic()
     for node in cluster.nodes:
         processes.start(node)
         if node is first:
@@ -142,7 +147,8 @@ def _push(cluster: Lab, account: int = 0) -> float:
 
 def _fetch(cluster: Lab, account: int = 0) -> float:
     headers = {"Authorization": f"Bearer gqt_pusher-{account}", "Content-Type": "application/x-git-upload-pack-request"}
-    path, wants = "/bench/listed-0.git", pkt(f"want {TIP}\n".encode()) + FLUSH_PKT + pkt(b"done\n")
+    path = "/bench/listed-0.git"
+    wants = pkt(f"want {TIP}\n".encode()) + FLUSH_PKT + pkt(b"done\n")
     began_at = time.monotonic()
     with closing(Connection(cluster.node(1).url, TIMEOUT_S)) as connection:
         with connection.request("GET", f"{path}/info/refs?service=git-upload-pack", headers, None) as answer:
@@ -231,7 +237,9 @@ def main() -> None:
     parser.add_argument("--json", action="store_true")
     options = parser.parse_args()
     with ExitStack() as stack:
-        sizes, clusters, added = sorted(options.sizes), [], []
+        sizes = sorted(options.sizes)
+        clusters = []
+        added = []
         for size in sizes:
             clusters.append(cluster := stack.enter_context(lab(nodes=options.nodes, access="tokens")))
             stack.enter_context(keeping_logs(cluster))

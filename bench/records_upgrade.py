@@ -34,7 +34,8 @@ from tests.support.cluster.idle_repositories import OWNERS, SEED, Idlers, list_i
 from tests.support.cluster.lab import Lab, keeping_logs, machine
 from tests.support.waiting import wait
 
-BUILDING, BUILT = '"building the list index"', '"list index built"'
+BUILDING = '"building the list index"'
+BUILT = '"list index built"'
 NODES = (1, 2, 3)
 AT_ONCE = 100
 
@@ -53,9 +54,11 @@ def _write(
 
 def _sample(numbers: range, pairs: int) -> list[Pair]:
     """Picks a repository's grantee, a member of its owner, or anybody, each for a third of the pairs."""
-    chance, found = random.Random(0), set[Pair]()
+    chance = random.Random(0)
+    found = set[Pair]()
     while len(found) < pairs:
-        number, anybody = chance.choice(numbers), chance.randrange(PEOPLE)
+        number = chance.choice(numbers)
+        anybody = chance.randrange(PEOPLE)
         member = anybody - anybody % OWNERS + (number - 1) % OWNERS
         found.add(
             (chance.choice((number % PEOPLE, member, anybody)), chance.choice(("read", "write", "write", "unknown")), number)
@@ -114,7 +117,8 @@ def _upgrade_node(cluster: Lab, number: int, delay_s: float) -> None:
 
 def run(cluster: Lab, options: argparse.Namespace) -> dict[str, object]:
     seed(cluster)
-    size, urls = options.records, [node.url for node in cluster.nodes]
+    size = options.records
+    urls = [node.url for node in cluster.nodes]
     numbers = range(0, size, max(1, size // options.repositories) // 10 * 10 + 1)  # a step of 1, 11, 21... reaches most owners
     with tempfile.TemporaryDirectory() as folder:
         write = partial(_write, size, numbers, write_pack(size, Path(folder)), Path(folder), commit(ZERO, "idle\n"))
@@ -125,7 +129,10 @@ def run(cluster: Lab, options: argparse.Namespace) -> dict[str, object]:
         zip(before, (_expected(*pair) for pair in pairs), strict=True)
     )
     allowed = [pair for pair, status in zip(pairs, before, strict=True) if status == 200]
-    ended, pushed, edited, statuses = Event(), list[Pushed](), list[str](), Counter[int]()
+    ended = Event()
+    pushed = list[Pushed]()
+    edited = list[str]()
+    statuses = Counter[int]()
 
     def push(step: int) -> None:
         pushed.append(try_push(cluster, NODES[step % 3], SEED))

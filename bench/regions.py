@@ -30,7 +30,9 @@ from tests.support.regions.result import Result
 from tests.support.waiting import wait
 
 ROUND_TRIP_MS = 80
-CLONE_RATIO_MAX, NEARBY_RATIO_MAX, LAG_S_MAX = 0.5, 1.2, 1.0
+CLONE_RATIO_MAX = 0.5
+NEARBY_RATIO_MAX = 1.2
+LAG_S_MAX = 1.0
 BOUNDED = {"X-Gitquorum-Consistency": "bounded=10"}
 POLL_S = 0.01
 SETTLE_S = 0.5
@@ -40,7 +42,8 @@ Options = argparse.Namespace
 
 
 def main() -> int:
-    options, results = _options(), {}
+    options = _options()
+    results = {}
     with deployment(options.broker, f"{ROUND_TRIP_MS}ms") as cluster:
         for name in options.parts:
             results[name] = PARTS[name](cluster, options)
@@ -59,7 +62,8 @@ def clone(cluster: Deployment, options: Options) -> Result:
     _wait_current(cluster, replica, name)
 
     def clones(url: str) -> Iterator[Work]:
-        remote, into = Remote(f"{url}/{name}.git", cluster.headers), cluster.folder / "clone"
+        remote = Remote(f"{url}/{name}.git", cluster.headers)
+        into = cluster.folder / "clone"
         while True:
             shutil.rmtree(into, ignore_errors=True)
             yield partial(
@@ -76,7 +80,8 @@ def clone(cluster: Deployment, options: Options) -> Result:
 def lag(cluster: Deployment, options: Options) -> Result:
     """Times a small push from its acknowledgement until the read replica has it. ``local`` reads do not trigger a fetch."""
     name = cluster.repository("lag")
-    replica, branch = cluster.read_replica(name), Branch(_remote(cluster, cluster.at_home[0], name))
+    replica = cluster.read_replica(name)
+    branch = Branch(_remote(cluster, cluster.at_home[0], name))
 
     def sample(pause_s: float) -> float:
         time.sleep(pause_s)
@@ -94,7 +99,8 @@ def lag(cluster: Deployment, options: Options) -> Result:
 def fetch(cluster: Deployment, options: Options) -> Result:
     """``git fetch`` of one new commit, by a client beside the node."""
     name = cluster.repository("fetch")
-    replica, branch = cluster.read_replica(name), Branch(_remote(cluster, cluster.at_home[0], name))
+    replica = cluster.read_replica(name)
+    branch = Branch(_remote(cluster, cluster.at_home[0], name))
 
     def fetches(node: ClusterNode, headers: Mapping[str, str]) -> Iterator[Work]:
         remote = Remote(f"{node.url}/{name}.git", cluster.headers | headers)
@@ -132,7 +138,8 @@ def push(cluster: Deployment, options: Options) -> Result:
 
 def _compare(works: Mapping[str, Iterator[Work]], rounds: int, limits: Mapping[str, float]) -> Result:
     """The first of ``works`` is the baseline for the ratios."""
-    times, result = measure(works, rounds), Result({})
+    times = measure(works, rounds)
+    result = Result({})
     base = next(iter(times.values()))
     for name, seconds in times.items():
         ratio = median(own / other for own, other in zip(seconds, base, strict=True))

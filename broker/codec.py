@@ -177,7 +177,8 @@ class Codec:
                 continue
             if waiting and (len(waiting) == MESSAGES_MAX or size + len(item) > MESSAGES_BYTES_MAX):
                 yield self._seal(to, waiting)
-                waiting, size = [], 0
+                waiting = []
+                size = 0
             waiting.append((tagged, item))
             size += len(item)
         if waiting:
@@ -196,7 +197,8 @@ class Codec:
         return _encoder.encode(Item(kind.name, tagged.id, msgspec.Raw(body)))
 
     def _seal(self, to: NodeId, items: Sequence[tuple[TaggedMessage, bytes]]) -> Sealed:
-        origin, sent_at_ms = self.origins.own, self._wall_ms()
+        origin = self.origins.own
+        sent_at_ms = self._wall_ms()
         sealed, encoded = zip(*items, strict=True)
         messages = msgspec.Raw(b"[%b]" % b",".join(encoded))
         version = VERSIONS[self._levels.current.sending]
@@ -228,7 +230,8 @@ class Codec:
         return self._opened(envelope, items)
 
     def _check_level(self, envelope: Envelope, items: Sequence[Item]) -> None:
-        level, own = _LEVELS[envelope.v], self._levels.current
+        level = _LEVELS[envelope.v]
+        own = self._levels.current
         if _only_heartbeats(items):
             return
         if not own.accepts(level):
@@ -236,7 +239,9 @@ class Codec:
         self._levels.current = own.received(level)
 
     def _opened(self, envelope: Envelope, items: Sequence[Item]) -> Opened:
-        sender, messages, refused = NodeId(envelope.sender), [], []
+        sender = NodeId(envelope.sender)
+        messages = []
+        refused = []
         judged = not _FROM_NEWEST_EPOCH.isdisjoint([item.kind for item in items])
         outdated = judged and not self.origins.counts(sender, Origin(envelope.epoch, envelope.incarnations))
         for item in items:

@@ -105,7 +105,10 @@ class Consumer:
     def _acknowledge(self) -> None:
         if self._timer is not None:
             self._timer.cancel()
-        taken, self._unacknowledged, self._count, self._timer = self._unacknowledged, {}, 0, None
+        taken = self._unacknowledged
+        self._unacknowledged = {}
+        self._count = 0
+        self._timer = None
         for channel, tag in taken.items():
             _settle(partial(channel.basic_ack, tag, multiple=True))
 

@@ -53,9 +53,11 @@ class HttpPeers:
         hints: Hints | None = None,
     ) -> None:
         """``urls`` maps members to URLs; this node's URL is ignored. Connects on first use. ``budget`` limits retries."""
-        self._budget, self._hints = budget, hints
+        self._budget = budget
+        self._hints = hints
         self.codec = codec
-        self._mutual, self._by_authorities = mutual, cache(peer_context)
+        self._mutual = mutual
+        self._by_authorities = cache(peer_context)
         self._urls: dict[NodeId, str] = {}
         self._connections: dict[NodeId, HttpPeer] = {}
         self._closing: set[asyncio.Task[None]] = set()
@@ -76,7 +78,8 @@ class HttpPeers:
 
     def set_urls(self, urls: Mapping[NodeId, str]) -> None:
         """Replaces the peers' URLs. Closes the connections to peers that were removed or have a new URL."""
-        before, self._urls = self._urls, {node: url.rstrip("/") for node, url in urls.items() if node != self.codec.me}
+        before = self._urls
+        self._urls = {node: url.rstrip("/") for node, url in urls.items() if node != self.codec.me}
         for node, _ in before.items() - self._urls.items():
             self._closing.add(task := asyncio.create_task(self._connections.pop(node).aclose()))
             task.add_done_callback(self._closing.discard)

@@ -42,14 +42,17 @@ class HttpPeer:
 
     def __init__(self, name: str, url: str, tls: Callable[[], SSLContext], hints: Hints | None = None) -> None:
         """``url`` is already validated by ``node.config``; ``tls`` is for ``https://``. Connects on first use."""
-        self._name, self._url, self._tls = name, url, tls if url.startswith("https:") else None
+        self._name = name
+        self._url = url
+        self._tls = tls if url.startswith("https:") else None
         self._sessions: dict[str, aiohttp.ClientSession] = {}
         self._hints = hints
         self._closed = False
 
     async def post(self, word: str, body: bytes, answer_bytes_max: int, *, retry: bool = False) -> bytes:
         """Returns the body of the response. The caller sets the time limit, and may cancel at any moment."""
-        pool, answer = "retry" if retry else _POOLS.get(word, "quick"), bytearray()
+        pool = "retry" if retry else _POOLS.get(word, "quick")
+        answer = bytearray()
         try:
             async with await self._send(pool, word, body, aiohttp.ClientTimeout(sock_connect=CONNECT_TIMEOUT_S)) as response:
                 while chunk := await response.content.readany():

@@ -10,7 +10,8 @@ from functools import cached_property
 from node.protocol import messages as m
 from node.protocol.queries import Latest, LatestPage, Locate, Locations, LockPage, LockQuery, UseQuery, UseReport
 
-_KIB, _MIB = 1024, 1024 * 1024
+_KIB = 1024
+_MIB = 1024 * 1024
 
 OBJECTS_BYTES_MAX = 12 * _MIB
 """The size limit for messages that carry a change and its small packs. RabbitMQ 4 refuses bodies above 16 MiB."""

@@ -70,7 +70,8 @@ class Publisher:
         if self.link.session.unsent_bytes > UNSENT_BYTES_MAX:
             raise LinkLost("the broker reads too slowly")
         kind = sealed.kind
-        several, asks = len(sealed.messages) > 1, kind in TRANSPORT_REQUESTS
+        several = len(sealed.messages) > 1
+        asks = kind in TRANSPORT_REQUESTS
         word = (REQUESTS if asks else REPLIES) if several else kind.word
         properties = pika.BasicProperties(
             content_type="application/json",

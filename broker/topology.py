@@ -152,9 +152,11 @@ def for_node(node: NodeId, inspect_length: int, queue_type: QueueType = "classic
 
 def for_cluster(members: Sequence[NodeId], inspect_length: int, queue_type: QueueType = "classic") -> Topology:
     """The whole topology. With ``inspect_length`` 0 there is no inspect queue."""
-    consumed, shelf = _kind(queue_type, DELIVERIES_MAX, dead_letters=True), _kind(queue_type, INSPECTIONS_MAX)
+    consumed = _kind(queue_type, DELIVERIES_MAX, dead_letters=True)
+    shelf = _kind(queue_type, INSPECTIONS_MAX)
     queues = [Queue(DEAD_QUEUE, _bounds(DEAD_LENGTH_MAX, SHELF_BYTES_MAX, _WEEK_MS) | shelf, shared=True)]
-    bindings, watched = [], []
+    bindings = []
+    watched = []
     for node in members:
         for queue, kinds, several in (
             (inbox(node), TRANSPORT_REQUESTS, REQUESTS),

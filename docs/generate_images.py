@@ -26,7 +26,9 @@ from tests.support.waiting import wait  # noqa: E402
 
 IMAGES = ROOT / "docs" / "images"
 BYTES_MAX = 100_000
-WIDTH, HEIGHT, SCALE = 1184, 760, 1.5
+WIDTH = 1184
+HEIGHT = 760
+SCALE = 1.5
 
 WIRE = "acme/wire"
 ABOUT = {
@@ -65,7 +67,8 @@ FONTS = """<fontconfig>
 
 def history() -> History:
     """Its code is this project's ``pkt.py``."""
-    code, made = (ROOT / "api" / "git" / "pkt.py").read_text(), History()
+    code = (ROOT / "api" / "git" / "pkt.py").read_text()
+    made = History()
     last = "Name the flush packet as git's documents do\n\nEND_PKT could be taken for the end of a response."
     for hours, by, message, files in (
         (2000, "Alice", "Begin", {"pyproject.toml": "", "README.md": "# wire\n"}),
@@ -82,7 +85,8 @@ def history() -> History:
 
 def fill(cluster: Lab, work: Path) -> tuple[Person, Person, str]:
     """Creates the accounts and repositories. Returns an admin, a colleague and the ID of a push."""
-    alice, bob = Person.add(cluster, "alice", admin=True), Person.add(cluster, "bob")
+    alice = Person.add(cluster, "alice", admin=True)
+    bob = Person.add(cluster, "bob")
     edit(cluster, {"acme": {"kind": "group", "members": {"alice": "admin", "bob": "write"}}})
     for name, about in ABOUT.items():
         edit(cluster, {cluster.create(name): {"about": about, "public": name == "acme/handbook"}})

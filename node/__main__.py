@@ -48,7 +48,8 @@ def settings(
         bool, typer.Option("--version", help="Print the version and exit.", is_eager=True, callback=_print_version)
     ] = False,
 ) -> None:
-    home, source = Home(directory), context.get_parameter_source("directory")
+    home = Home(directory)
+    source = context.get_parameter_source("directory")
     named = source is None or source.name != "DEFAULT"
     if not named:
         home.check_found()

@@ -645,7 +645,8 @@ class Config(BaseSettings):
             raise ValueError(f"node_id {self.node_id!r} is not one of the members ({', '.join(ids) or 'none'})")
         if len(set(ids)) != len(ids):
             raise ValueError("two members share an id")
-        names, urls = {issuer.name for issuer in self.issuers}, {issuer.url for issuer in self.issuers}
+        names = {issuer.name for issuer in self.issuers}
+        urls = {issuer.url for issuer in self.issuers}
         if min(len(names), len(urls)) < len(self.issuers):
             raise ValueError("two issuers share a name or a URL")
         quorum(len(ids), self.quorum)

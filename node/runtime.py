@@ -190,16 +190,24 @@ class Runtime:
         self.messages = PeerMessages(
             self.cluster.peers.outbox, self.storage.fence, base.disk, replication.replicas, placement.read_replicas, base.tasks
         )
-        self.nodes, self.membership, self.readiness = self.cluster.nodes, replication.membership, health.readiness
-        self.integrity, self.hooks = repairs.scrub, placement.hooks
+        self.nodes = self.cluster.nodes
+        self.membership = replication.membership
+        self.readiness = health.readiness
+        self.integrity = repairs.scrub
+        self.hooks = placement.hooks
         self.journal_abandoned = asyncio.Event()
         """Set once the node has stopped using a journal that vanished. ``serve.py`` then starts over with a new journal."""
         self._subscribe()
 
     def _subscribe(self) -> None:
         """Connects lower layers to higher ones. Subscribers are notified in the order given here, and not before ``start``."""
-        repairs, placement, admin, peers = self.repairs, self.placement, self.admin, self.cluster.peers
-        replicas, restorer, rebalancer = self.replication.replicas, self.membership.restorer, placement.rebalancer
+        repairs = self.repairs
+        placement = self.placement
+        admin = self.admin
+        peers = self.cluster.peers
+        replicas = self.replication.replicas
+        restorer = self.membership.restorer
+        rebalancer = placement.rebalancer
 
         fenced = replicas, restorer, repairs.large_files, repairs.scrub, self.activity.alarms, repairs.backfill, rebalancer
         self.storage.fence.subscribe(self.membership, restorer, self.readiness.arrival, *fenced)
@@ -229,7 +237,9 @@ class Runtime:
         A rejoining node restores its journal before it replays it. Raises ``StorageError``."""
         if self.storage.journal.epochs.member_record.state is not MemberState.REJOINING:
             await self.replication.replicas.replay_once()
-        peers, spawn, supervisor = self.cluster.peers, self.base.tasks.spawn, self.base.supervisor.run
+        peers = self.cluster.peers
+        spawn = self.base.tasks.spawn
+        supervisor = self.base.supervisor.run
         await self.placement.last_uses.resume()
         await peers.outbox.start(self.messages)
         spawn(peers.heartbeats.run())
@@ -278,7 +288,9 @@ class Runtime:
     async def stop(self) -> None:
         """Stop accepting requests, end every task, and close the journal last. Every step runs even if an earlier one fails."""
         self.readiness.started = False
-        service, cluster, bucket = self.service, self.cluster, self.adapters.bucket
+        service = self.service
+        cluster = self.cluster
+        bucket = self.adapters.bucket
         steps = (
             cluster.peers.outbox.stop,
             self.base.tasks.end,
@@ -303,7 +315,9 @@ class Runtime:
                 stack.push_async_callback(step)
 
     def readings(self) -> Iterator[Reading]:
-        config, report, access = self.env.config, self.activity.report, self.placement.access
+        config = self.env.config
+        report = self.activity.report
+        access = self.placement.access
         yield from readings.of_requests(report, self.service)
         yield from readings.of_state(self.env, self.storage, self.readiness, self.membership, self.replication.replicas)
         yield from readings.of_credentials(access, self.adapters.certificate)
@@ -331,8 +345,10 @@ class Base:
     """The four groups of ``replica/parts.py``, the disk, and the owner of the background tasks."""
 
     def __init__(self, config: Config, adapters: Adapters) -> None:
-        journal, store = adapters.journal, adapters.store
-        self.tasks, self.supervisor = Tasks(), Supervisor(adapters.clock)
+        journal = adapters.journal
+        store = adapters.store
+        self.tasks = Tasks()
+        self.supervisor = Supervisor(adapters.clock)
         cluster = _cluster_view(config, adapters, self.supervisor)
         clock = cluster.peers.clock
         env = Environment(config, clock, adapters.entropy, adapters.signer, Faults(config.fault_points))
@@ -347,12 +363,17 @@ class Base:
 
 
 def _cluster_view(config: Config, adapters: Adapters, supervisor: Supervisor) -> ClusterView:
-    clock, journal, nodes = adapters.clock, adapters.journal, adapters.nodes or Nodes(config)
-    budget, identity = adapters.budget or RetryBudget(clock), adapters.identity or ClusterIdentity(journal.epochs)
+    clock = adapters.clock
+    journal = adapters.journal
+    nodes = adapters.nodes or Nodes(config)
+    budget = adapters.budget or RetryBudget(clock)
+    identity = adapters.identity or ClusterIdentity(journal.epochs)
     router = Router(clock, sorted(nodes.others), adapters.transport, adapters.fallback)
     peers = Peers(config, nodes, clock, adapters.direct, router, journal, adapters.epochs, budget, supervisor, identity)
-    majority, catalog = Majority(config.me, peers, peers.clock), Catalog(nodes)
-    locator, outposts = Locator(config, peers, nodes, catalog), OutpostView(config, peers, catalog)
+    majority = Majority(config.me, peers, peers.clock)
+    catalog = Catalog(nodes)
+    locator = Locator(config, peers, nodes, catalog)
+    outposts = OutpostView(config, peers, catalog)
     return ClusterView(nodes, peers, majority, catalog, locator, outposts)
 
 
@@ -373,7 +394,8 @@ class Repairs:
 
     def __init__(self, base: Base, replication: Replication) -> None:
         env, storage, cluster, activity = base.parts
-        replicas, membership = replication.replicas, replication.membership
+        replicas = replication.replicas
+        membership = replication.membership
         checker = ReplicaChecker(env, storage, replicas)
         repair = Repair(env, storage, cluster, activity.alarms, replicas, checker, membership)
         self.large_files = LfsReconciler(env, storage, activity.files)
@@ -388,7 +410,8 @@ class Placement:
 
     def __init__(self, base: Base, replication: Replication, repairs: Repairs, adapters: Adapters) -> None:
         env, storage, cluster, activity = base.parts
-        replicas, followed = replication.replicas, storage.journal.followed
+        replicas = replication.replicas
+        followed = storage.journal.followed
         self.access = Access(env, storage, cluster, replicas, repairs.read_repair, adapters.access_stamp, adapters.index_folder)
         self.last_uses = LastUses(self.access, cluster.peers, storage.journal, adapters.uses)
         self.hooks = Sender(env, storage, cluster, replicas, self.access, self.access.changed, adapters.hooks)
@@ -405,8 +428,12 @@ class Health:
         self, base: Base, replication: Replication, repairs: Repairs, placement: Placement, adapters: Adapters
     ) -> None:
         env, storage, cluster, activity = base.parts
-        disk, membership, access, bucket = base.disk, replication.membership, placement.access, adapters.bucket
-        self.slow_disk, lag_detector = SlowDisk(env.clock, storage.journal, cluster.peers, base.tasks), placement.lag_detector
+        disk = base.disk
+        membership = replication.membership
+        access = placement.access
+        bucket = adapters.bucket
+        self.slow_disk = SlowDisk(env.clock, storage.journal, cluster.peers, base.tasks)
+        lag_detector = placement.lag_detector
         self.degradation = degradation = Degradation(cluster.peers, disk, self.slow_disk, access, lag_detector)
         readiness = NodeReadiness(
             env.config, storage.fence, cluster, activity.transfers, disk, access, lag_detector, degradation
@@ -414,8 +441,10 @@ class Health:
         problems = NodeProblems(
             storage, cluster, activity, disk, membership, access, readiness, base.supervisor, adapters.certificate, bucket
         )
-        self.readiness, self.data = readiness, DataStatus(disk, repairs.scrub, repairs.backfill, repairs.large_files, bucket)
-        delivery, host_keys = placement.hooks.delivery, adapters.host_keys
+        self.readiness = readiness
+        self.data = DataStatus(disk, repairs.scrub, repairs.backfill, repairs.large_files, bucket)
+        delivery = placement.hooks.delivery
+        host_keys = adapters.host_keys
         self.status = NodeStatus(*base.parts, membership, readiness, problems, self.data, delivery, host_keys)
 
 
@@ -424,7 +453,9 @@ class GitServices:
 
     def __init__(self, base: Base, replication: Replication, repairs: Repairs, access: Access, bucket: Bucket | None) -> None:
         env, storage, cluster, activity = base.parts
-        disk, replicas, read_repair = base.disk, replication.replicas, repairs.read_repair
+        disk = base.disk
+        replicas = replication.replicas
+        read_repair = repairs.read_repair
         self.directory = Directory(env, storage, cluster, replicas)
         self.reads = reads = Reads(env, cluster, replicas, read_repair)
         self.fetches = Fetches(env.config.fetches_max, env.clock, storage.store, env.config.free_bytes_min)
@@ -434,7 +465,9 @@ class GitServices:
         )
         self.quotas = quotas = QuotaService(env.clock, storage, cluster, access)
         relatives = Relatives(storage.journal, cluster.catalog, access, reads)
-        files, relays, distributor = activity.files, replication.relays, replication.distributor
+        files = activity.files
+        relays = replication.relays
+        distributor = replication.distributor
         self.lfs = LargeFileService(env, storage, files, relays, bucket, disk, writes, access, quotas, relatives)
         self.bucket = BucketUpkeep(env, storage, cluster, bucket)
         self.pushes = Pushes(env, storage, replicas, distributor, disk, read_repair, reads, writes, quotas, self.lfs)
@@ -451,15 +484,21 @@ class Administration:
         self, base: Base, replication: Replication, placement: Placement, git: GitServices, probe: Probe | None
     ) -> None:
         env, storage, cluster, activity = base.parts
-        config, replicas, access, reads, writes = env.config, replication.replicas, placement.access, git.reads, git.writes
+        config = env.config
+        replicas = replication.replicas
+        access = placement.access
+        reads = git.reads
+        writes = git.writes
         self.writer = writer = ListWriter(env, storage, cluster, access, reads, writes, git.pushes)
         issuers = [issuer.name for issuer in config.issuers]
-        hooks, levels = placement.hooks.exchange, storage.journal.levels
+        hooks = placement.hooks.exchange
+        levels = storage.journal.levels
         self.edits = AccessEdits(access, reads, writes, writer, issuers, hooks, levels, base.tasks)
         self.part_removal = PartRemoval(config.me, cluster, access, writer)
         self.cleanup = Cleanup(access, self.edits, cluster.peers)
         self.names = NameService(env, cluster, access, reads, writes, self.edits, writer, git.quotas)
-        distributor, relays = replication.distributor, replication.relays
+        distributor = replication.distributor
+        relays = replication.relays
         self.carrier = Carrier(env, storage.store, activity.files, replicas, distributor, relays, writes, git.pushes)
         for_outposts = ReconcilerServices(replicas, access, reads, self.carrier, git.protector, self.names.transitions)
         self.outposts = Scheduler(env, storage, cluster, for_outposts)
@@ -475,7 +514,8 @@ class Housekeeping:
 
     def __init__(self, base: Base, replication: Replication, git: GitServices) -> None:
         env, storage, cluster, activity = base.parts
-        replicas, report = replication.replicas, activity.report
+        replicas = replication.replicas
+        report = activity.report
         self.usage = Usage(env.clock, storage, base.tasks)
         self.old_history = HistoryCompaction(env, storage.journal, report, replicas)
         self.replacing = replacing = PackReplacement(env, storage, cluster, replicas, replication.distributor)
@@ -494,10 +534,20 @@ def _client_service(
 ) -> Service:
     """Builds the services that only the API calls, and lists them with those of the lower layers."""
     env, storage, cluster, activity = base.parts
-    journal, disk, transfers, access = storage.journal, base.disk, activity.transfers, placement.access
-    replicas, records, distributor = replication.replicas, replication.records, replication.distributor
-    reads, writes, contents, quotas = git.reads, git.writes, git.contents, git.quotas
-    writer, edits, names = admin.writer, admin.edits, admin.names
+    journal = storage.journal
+    disk = base.disk
+    transfers = activity.transfers
+    access = placement.access
+    replicas = replication.replicas
+    records = replication.records
+    distributor = replication.distributor
+    reads = git.reads
+    writes = git.writes
+    contents = git.contents
+    quotas = git.quotas
+    writer = admin.writer
+    edits = admin.edits
+    names = admin.names
     locks = LockService(env, reads, writes, access)
     return Service(
         status=health.status,
@@ -549,10 +599,19 @@ def _peer_service(
     host_keys: HostKeys | None,
 ) -> PeerService:
     env, storage, cluster, activity = base.parts
-    config, disk, files, anti_entropy = env.config, base.disk, activity.files, repairs.anti_entropy
-    replicas, membership, distributor = replication.replicas, replication.membership, replication.distributor
-    access, degradation = placement.access, health.degradation
-    journal, transfers, readiness, packing = storage.journal, activity.transfers, health.readiness, housekeeping.packing
+    config = env.config
+    disk = base.disk
+    files = activity.files
+    anti_entropy = repairs.anti_entropy
+    replicas = replication.replicas
+    membership = replication.membership
+    distributor = replication.distributor
+    access = placement.access
+    degradation = health.degradation
+    journal = storage.journal
+    transfers = activity.transfers
+    readiness = health.readiness
+    packing = housekeeping.packing
     return PeerService(
         storage.fence,
         PeerHeartbeats(

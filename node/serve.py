@@ -171,7 +171,8 @@ class _Keys:
     def __init__(self, config: Config) -> None:
         if config.tls_certificate and config.tls_key and repair_pair(config.tls_certificate, config.tls_key):
             log.warning("certificate repaired", key=str(config.tls_key))
-        self.signer, self.certificate = _keyring(config), ServerCertificate.of(config)
+        self.signer = _keyring(config)
+        self.certificate = ServerCertificate.of(config)
         self.hook_keys = HookKeys(config.hook_key).current if config.hook_targets else lambda: (b"",)
         self.host_keys = HostKeys(config.ssh_host_keys) if config.ssh_url else None
 
@@ -179,7 +180,8 @@ class _Keys:
 async def _live(config: Config, keys: _Keys, journal: SqliteJournal, open_: Open) -> SqliteJournal | None:
     """Run the node until its journal is lost. Returns the next journal, or ``None`` if the process was told to stop."""
     store = await asyncio.to_thread(DiskObjects, config.data_dir, _limits(config))
-    epochs, clock = SeenEpochs(journal.epochs), SystemClock()
+    epochs = SeenEpochs(journal.epochs)
+    clock = SystemClock()
     folders = DiskFolder.of_data(config.data_dir), DiskFolder.of_key(config.private_key)
     nodes, identity = await recall(config, journal.epochs, *folders, clock.wall_ms())
     budget = RetryBudget(clock)
@@ -217,7 +219,8 @@ async def _live(config: Config, keys: _Keys, journal: SqliteJournal, open_: Open
         front.cut.set()
         return following
 
-    task, told = asyncio.create_task(follow(), name="follow"), True
+    task = asyncio.create_task(follow(), name="follow")
+    told = True
     try:
         told = await _run(runtime, front, _metrics(config, runtime, partial(front.readings, journal, store)))
     finally:
@@ -274,9 +277,14 @@ class _FrontEnd:
     def __init__(self, config: Config, runtime: Runtime, network: _Network, store: DiskObjects) -> None:
         self.cut = asyncio.Event()
         """Set to disconnect all clients at once."""
-        self._config, self._runtime, self._network = config, runtime, network
-        service, readiness, link = runtime.service, runtime.readiness, runtime.base.traces.link if config.otlp_url else None
-        self._workers, self._for_rest = Workers(store.git_environment), rest_workers(store.git_environment)
+        self._config = config
+        self._runtime = runtime
+        self._network = network
+        service = runtime.service
+        readiness = runtime.readiness
+        link = runtime.base.traces.link if config.otlp_url else None
+        self._workers = Workers(store.git_environment)
+        self._for_rest = rest_workers(store.git_environment)
         smart_http = SmartHttp(service, config)
         self._request_log = request_log = RequestLog(debug=config.log_level == "debug", link=link)
         self._connections = Connections(Limits.of(config), request_log)

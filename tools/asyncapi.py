@@ -313,5 +313,6 @@ def _draft_07(schema: Any) -> Any:
         return schema
     plain = {name: _draft_07(value) for name, value in schema.items()}
     if "prefixItems" in plain:
-        plain["items"], plain["additionalItems"] = plain.pop("prefixItems"), False
+        plain["items"] = plain.pop("prefixItems")
+        plain["additionalItems"] = False
     return plain

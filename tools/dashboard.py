@@ -37,7 +37,8 @@ def _quantile(share: float, name: str, by: str = "") -> str:
 _CLIENTS = 'route!~"peer|probe"'
 _READ = 'route!~"peer|probe|unread"'
 _FAILED = _READ + ', told=~"failed|unknown"'
-_COMMITTED, _TRIED = 'outcome="committed"', 'outcome!="rejected"'
+_COMMITTED = 'outcome="committed"'
+_TRIED = 'outcome!="rejected"'
 _YES = 'vote="yes"'
 
 # fmt: off
@@ -133,7 +134,8 @@ def text() -> str:
 
 def _panels() -> list[dict[str, Any]]:
     panels: list[dict[str, Any]] = []
-    ids, top = count(1), 0
+    ids = count(1)
+    top = 0
     for title, graphs in ROWS.items():
         place = {"x": 0, "y": top, "w": COLUMNS * WIDTH, "h": 1}
         panels.append({"id": next(ids), "type": "row", "title": title, "collapsed": False, "gridPos": place, "panels": []})

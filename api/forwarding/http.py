@@ -110,15 +110,19 @@ class HttpForwarding:
         """Restores the client's original request from one that a peer has forwarded. Raises ``Problem``."""
         request, txn, signed = self._upstream.accept(scope)
         context = msgspec.json.decode(signed, type=_Context)
-        request.repository, request.consistency, request.unchecked = context.repository, context.consistency, context.unchecked
+        request.repository = context.repository
+        request.consistency = context.consistency
+        request.unchecked = context.unchecked
         headers = [pair for pair in scope["headers"] if pair[0] != b"host"]
         if context.host is not None:
             headers.append((b"host", context.host.encode("latin-1")))
-        withheld, answered = any(name == b"expect" for name, _ in headers), False
+        withheld = any(name == b"expect" for name, _ in headers)
+        answered = False
 
         async def receive_body() -> Message:
             nonlocal withheld
-            never_comes, withheld = withheld and answered, False
+            never_comes = withheld and answered
+            withheld = False
             return _END if never_comes else await receive()
 
         async def send_answer(message: Message) -> None:
@@ -253,8 +257,10 @@ class _Relay:
         return None
 
     def _outgoing(self, to: Elsewhere) -> Outgoing:
-        scope, given = self._scope, dict(self._scope["headers"])
-        method, host = scope["method"], given.get(b"host")
+        scope = self._scope
+        given = dict(self._scope["headers"])
+        method = scope["method"]
+        host = given.get(b"host")
         safe = method in ("GET", "HEAD")
         has_body = not safe and bool(given.get(b"content-length", b"").strip(b"0") or b"transfer-encoding" in given)
         if not has_body:

@@ -29,11 +29,13 @@ from node.protocol.model.ids import NodeId, RepoId, TxnId
 from node.service.routing import NodeRouting, RoutedRequest
 
 PATH = "/replicate/forward/"
-CONTEXT_HEADER, SIGNATURE_HEADER = "x-gitquorum-forwarded", "x-gitquorum-signature"
+CONTEXT_HEADER = "x-gitquorum-forwarded"
+SIGNATURE_HEADER = "x-gitquorum-signature"
 OFFER_HEADER = "x-gitquorum-offer"
 """Marks a request that the voter may decline. The value is ``read`` or ``write``, or ``declined`` in the voter's response."""
 
-CONNECT_S, IDLE_S = 2.0, 12.0
+CONNECT_S = 2.0
+IDLE_S = 12.0
 SILENT_S = 5.0
 """An accepted request is abandoned after its voter has appeared to be down for this long."""
 STALL_S = 3600.0
@@ -84,7 +86,8 @@ class Upstream:
         self, routing: NodeRouting, tls: Callable[[NodeId], ssl.SSLContext | None], hints: Hints | None = None
     ) -> None:
         self.routing = routing
-        self._tls, self._hints = tls, hints
+        self._tls = tls
+        self._hints = hints
         self._sessions: dict[bool, aiohttp.ClientSession] = {}
         """The client sessions, keyed by whether the session opens a new connection for every request."""
 
@@ -103,7 +106,8 @@ class Upstream:
         failures: list[str] = []
         async with aclosing(self._attempts(request)) as attempts:
             async for attempt in attempts:
-                node, session = attempt.node, self._connections(fresh=attempt.acts_at_once)
+                node = attempt.node
+                session = self._connections(fresh=attempt.acts_at_once)
                 tls = self._tls(node) if self.routing.url(node).startswith("https:") else None
                 try:
                     async with attempt.watched(), await attempt.send(session, tls) as response:
@@ -136,7 +140,8 @@ class Upstream:
     def accept(self, scope: Scope) -> tuple[RoutedRequest, TxnId, bytes]:
         """Returns the state, transaction ID and context of a request. Raises ``Problem`` unless a member has signed it."""
         headers: Mapping[bytes, bytes] = dict(scope["headers"])
-        context, signature = headers.get(CONTEXT_HEADER.encode(), b""), headers.get(SIGNATURE_HEADER.encode(), b"")
+        context = headers.get(CONTEXT_HEADER.encode(), b"")
+        signature = headers.get(SIGNATURE_HEADER.encode(), b"")
         target = scope["raw_path"].partition(PATH.encode())[2] + b"?" + scope["query_string"]
         signed = self.routing.verify(signature.decode("latin-1"), b"%b %b" % (target, context))
         if signed is None:

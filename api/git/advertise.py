@@ -77,7 +77,9 @@ def receive_pack(register: Register, before: bytes = b"", user_agent: bytes = b"
 
     Kept refs (``unadvertised_refs.py``) appear as ``.have`` lines, so a mirror push neither deletes them nor resends
     their objects."""
-    refs, names, first = register.refs, visible(register.refs), []
+    refs = register.refs
+    names = visible(register.refs)
+    first = []
     for prefix in KEPT_PREFIXES:
         part = below(names, prefix)
         kept = dict.fromkeys(name for name in names[part] if is_kept_ref(name, refs[name].oid))
@@ -86,7 +88,8 @@ def receive_pack(register: Register, before: bytes = b"", user_agent: bytes = b"
     offered = b" ".join((RECEIVE_PACK, _capability(register.object_format), AGENT))
     if not (first or names):
         placeholder = ".have" if _OLD_GIT.match(user_agent) else "capabilities^{}"
-        first, offered = [f"{register.object_format.zero} {placeholder}"], offered + _other_formats(register)
+        first = [f"{register.object_format.zero} {placeholder}"]
+        offered = offered + _other_formats(register)
     return _pieces(first, register, names, _plain, before, offered)
 
 
@@ -105,7 +108,8 @@ def _capability(object_format: ObjectFormat) -> bytes:
 
 def ls_refs(register: Register, asked: LsRefs) -> Iterator[bytes]:
     """Answers the v2 command ``ls-refs``."""
-    head, first = register.refs.get(register.head), []
+    head = register.refs.get(register.head)
+    first = []
     if (head or (asked.unborn and asked.symrefs)) and asked.wanted([RefName("HEAD")]):
         target = f" symref-target:{register.head}" if asked.symrefs else ""
         first.append(f"{head.oid if head else 'unborn'} HEAD{target}")

@@ -117,7 +117,8 @@ class Share:
         """Deduplicates a complete body. Returns the body of an earlier request with the same ``key``, or else ``body``."""
         if not self._held:
             return body
-        self._held, self._key = 0, key
+        self._held = 0
+        self._key = key
         return self._budget.keep(key, body)
 
     def _hold(self, size: int) -> None:

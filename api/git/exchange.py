@@ -119,7 +119,8 @@ class GitExchange:
 
     async def until_gone(self, answering: Coroutine[None, None, None]) -> None:
         """Runs ``answering``, and cancels it when the client hangs up. Nothing else may read the body meanwhile."""
-        sending, watching = asyncio.create_task(answering), asyncio.create_task(self.body.gone())
+        sending = asyncio.create_task(answering)
+        watching = asyncio.create_task(self.body.gone())
         try:
             await asyncio.wait((sending, watching), return_when=asyncio.FIRST_COMPLETED)
             if sending.done():
@@ -152,7 +153,8 @@ class GitExchange:
             await self.answer(HTTPStatus.OK, *in_band, headers)
             return
         if self.stock_git:
-            body, content_type = f"{said}\n".encode(), b"text/plain; charset=utf-8"
+            body = f"{said}\n".encode()
+            content_type = b"text/plain; charset=utf-8"
         else:
             body = problem.body(path=self._scope["path"], request_id=request_id)
             content_type = PROBLEM_JSON.encode()

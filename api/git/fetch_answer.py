@@ -38,11 +38,13 @@ class FetchAnswer:
 
     async def wait(self, waiting: Waiting) -> None:
         """Reports the client's position in the queue. A client that disabled progress gets the message only once."""
-        opening, again = self._request.opening, self.waited
+        opening = self._request.opening
+        again = self.waited
         if opening is None:
             return
         if not again:
-            self.waited, self._left_out = True, opening
+            self.waited = True
+            self._left_out = opening
             await self._exchange.start(HTTPStatus.OK, RESULT)
         end = ONCE if self._request.quiet else OVERWRITTEN
         words = b"" if self._request.quiet and again else b"waiting for a turn, %d before you%b" % (waiting.before, end)

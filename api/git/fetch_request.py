@@ -111,7 +111,9 @@ def _v0(first: bytes | Special, lines: Iterator[bytes | Special]) -> Objects:
     if not (isinstance(first, bytes) and first.startswith(b"want ")):
         raise BadFetchRequest("a fetch must begin with a want line")
     want, oid, *capabilities = first.split(b" ")
-    asked, words, last = sha256(), set[bytes](), b""
+    asked = sha256()
+    words = set[bytes]()
+    last = b""
     _add(asked, b" ".join((want, oid, *(word for word in capabilities if not _WHO_ASKS.fullmatch(word)))))
     for line in lines:
         if isinstance(line, bytes):
@@ -150,7 +152,8 @@ def _v2(first: bytes | Special, lines: Iterator[bytes | Special]) -> BundleUri |
 def _fetch(arguments: list[bytes]) -> Objects:
     """Parses a v2 fetch. With ``sideband-all``, progress may be sent at any time. Otherwise progress must follow the
     ``packfile`` line. That line opens the response if no other section is needed (gitprotocol-v2(5), "output = …")."""
-    asked, words = sha256(), set[bytes]()
+    asked = sha256()
+    words = set[bytes]()
     for line in arguments:
         if _MALFORMED.match(line):
             raise BadFetchRequest(f"unexpected line: {line[:100]!r}")
@@ -180,7 +183,8 @@ def _add(asked: "_Hash", line: bytes | Special) -> None:
 def _v2_head(lines: Iterator[bytes | Special]) -> tuple[bytes, ObjectFormat, Special | None]:
     """Returns the command, the client's object format, and the packet that ends the capabilities. Like git's own server
     (``serve.c``), it accepts the lines in any order, because git 2.30 sends the object format before the command."""
-    command, object_format = b"", ObjectFormat.SHA1
+    command = b""
+    object_format = ObjectFormat.SHA1
     end: Special | None = None
     for line in lines:
         if isinstance(line, Special):

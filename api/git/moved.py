@@ -40,7 +40,8 @@ class NoticeInserter:
 
     def feed(self, piece: bytes) -> bytes:
         """Returns the output to send for this piece of the answer."""
-        data, at = self.held + piece, 0
+        data = self.held + piece
+        at = 0
         while len(data) >= at + 4:
             try:
                 end = at + max(packet_size(data[at : at + 4]), 4)
@@ -48,7 +49,9 @@ class NoticeInserter:
                 self._packets = self.held = b""
                 return data
             if data.startswith(_PACK_BEGINS, at + 4, end):
-                packets, self._packets, self.held = self._packets, b"", b""
+                packets = self._packets
+                self._packets = b""
+                self.held = b""
                 return data[:at] + packets + data[at:]
             if end > len(data):
                 break

@@ -99,7 +99,8 @@ def packets(body: bytes) -> Iterator[bytes | Special]:
     Raises:
         BadPktLine: a packet is invalid, or the last one is truncated.
     """
-    at, end = 0, len(body)
+    at = 0
+    end = len(body)
     while at < end:
         size = packet_size(body[at : at + 4])
         if size < 4:

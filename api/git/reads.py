@@ -40,7 +40,8 @@ async def for_capabilities(service: Service, exchange: GitExchange, name: Reposi
     register = await service.reads.require_exists(name, fresh.consistency, client=exchange.client)
     if register.takes_any_format:  # this node may have missed the first push, which sets the object format to advertise
         return await read(service, exchange, name, fresh)
-    exchange.position, exchange.consistency = register.position, Consistency.LOCAL
+    exchange.position = register.position
+    exchange.consistency = Consistency.LOCAL
     return register
 
 

@@ -90,7 +90,8 @@ async def answer_repeat(
 ) -> bool:
     """Answers a client that may no longer push, if its request repeats a committed push. Returns whether it did."""
     with Share(budget, config.push_commands_bytes_max) as share:
-        outcome, bytes_max = None, config.push_commands_bytes_max + config.pack_bytes_max
+        outcome = None
+        bytes_max = config.push_commands_bytes_max + config.pack_bytes_max
         with suppress(*FAILURES):
             async with aclosing(exchange.body.pieces(bytes_max, "the pack")) as pieces:
                 request, _ = await read_commands(pieces, config.push_commands_bytes_max, share)

@@ -41,21 +41,26 @@ def report(
     outcome is unknown gets no line, so that git prints "remote failure". The caller must then show ``unknown_notice``."""
     match outcome:
         case Outcome():
-            unpack, reasons = "ok", _reasons(commands, outcome, atomic=atomic, url=url)
+            unpack = "ok"
+            reasons = _reasons(commands, outcome, atomic=atomic, url=url)
             rejected: dict[str, str] = dict(outcome.rejections)
             reasons |= {ref: rejected[copy] for ref, copy in written_as.items() if copy and copy in rejected}
             reasons |= {ref: None for ref, copy in written_as.items() if copy is None and not atomic}
             if omit_unknown and (notice := unknown_notice(outcome, url)):
                 commands = [command for command in commands if reasons[command.ref] != notice]
         case Busy():
-            unpack, reasons = f"{BUSY}: {outcome}", {command.ref: BUSY for command in commands}
+            unpack = f"{BUSY}: {outcome}"
+            reasons = {command.ref: BUSY for command in commands}
         case PreReceiveFailed() | LimitExceeded():
-            unpack, reasons = "ok", {command.ref: str(outcome) for command in commands}
+            unpack = "ok"
+            reasons = {command.ref: str(outcome) for command in commands}
         case _:
-            unpack, reasons = str(outcome), {command.ref: UNPACK_FAILED for command in commands}
+            unpack = str(outcome)
+            reasons = {command.ref: UNPACK_FAILED for command in commands}
     lines = [pkt(b"unpack " + _one_line(unpack) + b"\n")]
     for command in commands:
-        ref, reason = command.ref.encode("utf-8", "surrogateescape"), reasons[command.ref]
+        ref = command.ref.encode("utf-8", "surrogateescape")
+        reason = reasons[command.ref]
         lines.append(pkt(b"ok " + ref + b"\n" if reason is None else b"ng " + ref + b" " + _one_line(reason) + b"\n"))
     return b"".join((*lines, FLUSH_PKT))
 

@@ -117,7 +117,8 @@ class SmartHttp:
         for any other request."""
         if not (exchange.may_be_repeat and exchange.stock_git) or refused.decision.answer is not Ruling.FORBIDDEN:
             return False
-        access, by = self._service.access, await self._credential(scope)
+        access = self._service.access
+        by = await self._credential(scope)
         name = nearest(access, await access.resolve(name, by), scope)
         if access.judge(by, Right.READ, name).answer is not Ruling.ALLOWED:
             return False
@@ -143,7 +144,8 @@ class SmartHttp:
     ) -> tuple[RepositoryName, Credential]:
         """Authorizes the request, and returns the resolved name and the credential. Raises ``AccessRefused``. Without a
         ``kind``, the access is not logged. That suits the v2 capability advertisement, which reveals no refs or objects."""
-        access, by = self._service.access, await self._credential(scope)
+        access = self._service.access
+        by = await self._credential(scope)
         name = nearest(access, await access.resolve(name, by), scope)
         who = await admitted(access, by, GIT[service], name, scope, self.rate_limiter)
         exchange.client = client_of(access, who, scope)
@@ -158,7 +160,8 @@ class SmartHttp:
         return await self._service.access.credential(secret_of(given, basic=True))
 
     async def _advertise(self, exchange: GitExchange, name: RepositoryName, service: str, by: Credential) -> None:
-        fresh, head = reads.freshness(exchange), pkt(f"# service={service}\n".encode()) + FLUSH_PKT
+        fresh = reads.freshness(exchange)
+        head = pkt(f"# service={service}\n".encode()) + FLUSH_PKT
         if service == "git-receive-pack":
             register = await reads.to_push(self._service, exchange, name, fresh)
             self._service.writes.repeats.advertised(register, by)

@@ -29,7 +29,9 @@ from node.access.rules import Right
 
 class Route:
     def __init__(self, method: str, path: str, needs: Needs, answer: Callable[[ApiRequest], Awaitable[ASGIApp]]) -> None:
-        self.method, self.needs, self.answer = method, needs, answer
+        self.method = method
+        self.needs = needs
+        self.answer = answer
         self.pattern, self.path, _ = compile_path(PREFIX + path)
 
 
@@ -175,7 +177,9 @@ def _explain(error: Exception, scope: Scope) -> Response:
     if isinstance(error, Problem) and error.kind is UNKNOWN:
         log_entry_of(scope).record("unknown")
     what = noted(error, scope)
-    kind, headers, detail = what.kind, dict(what.headers), what.short_detail
+    kind = what.kind
+    headers = dict(what.headers)
+    detail = what.short_detail
     body = {"message": detail, "documentation_url": kind.type, "status": str(kind.status), **what.fields}
     if kind.slug == "repository-absent":
         body["message"] = "Not Found"

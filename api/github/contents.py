@@ -100,14 +100,17 @@ async def merge(req: ApiRequest) -> Response:
 
 async def log(req: ApiRequest) -> Response:
     req.require_refs()
-    paging, rev, path = req.paging(), await req.revision(req.query("sha")), req.query("path").strip("/")
+    paging = req.paging()
+    rev = await req.revision(req.query("sha"))
+    path = req.query("path").strip("/")
     result = await req.run("log", rev, path, page=paging.page, per_page=paging.size, filters=_filters(req))
     req.link(paging, result.total)
     return req.answer(result)
 
 
 async def commit(req: ApiRequest) -> Response:
-    paging, rev = req.paging(COMMIT_FILES), await req.revision(req.parts["rev"])
+    paging = req.paging(COMMIT_FILES)
+    rev = await req.revision(req.parts["rev"])
     if not rev.oid:
         if _BELOW_COMMIT.fullmatch(rev.word):
             raise not_offered(req.request.scope["path"])
@@ -123,7 +126,8 @@ async def compare(req: ApiRequest) -> Response:
     """Compares two commits. If the client does not request a page, it gets the newest commits and no ``Link`` header."""
     both, media = found.groups() if (found := _DOWNLOAD.fullmatch(req.parts["rev"])) else (req.parts["rev"], req.media)
     base, head = [await _compared(req, word) for word in both.rpartition("...")[::2]]
-    paging, paged = req.paging(COMPARED_COMMITS), req.query("page") or req.query("per_page")
+    paging = req.paging(COMPARED_COMMITS)
+    paged = req.query("page") or req.query("per_page")
     result = await req.run("compare", head, base=base, media=media, page=paging.page if paged else 0, per_page=paging.size)
     if paged:
         req.link(paging, result.total)

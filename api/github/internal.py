@@ -25,7 +25,8 @@ async def call(
     req: ApiRequest, method: str, path: str, body: object = None, *, local: bool = False, **query: object
 ) -> Response:
     """Sends a request to a path below ``/api/v3``, and returns the response. ``local`` requests a read without a quorum."""
-    outer, content = req.request.scope, b"" if body is None else msgspec.json.encode(body)
+    outer = req.request.scope
+    content = b"" if body is None else msgspec.json.encode(body)
     headers = [pair for pair in outer["headers"] if pair[0] in _INHERITED and not (local and pair[0] == _CONSISTENCY)]
     headers += [(b"content-length", b"%d" % len(content)), (b"x-request-id", log_entry_of(outer).request_id.encode())]
     headers += [(b"content-type", JSON.encode()), *([(_CONSISTENCY, b"local")] if local else [])]
@@ -33,7 +34,8 @@ async def call(
     scope |= {"method": method, "path": PREFIX + path, "raw_path": quote(PREFIX + path).encode(), "headers": headers}
     scope[SITE] = chosen_site(req.config, outer)
     scope[SPENT] = outer.setdefault(SPENT, Spent())  # the reads of one query share its time limit
-    received, sent = asyncio.Queue[Message](), list[Message]()
+    received = asyncio.Queue[Message]()
+    sent = list[Message]()
     received.put_nowait({"type": "http.request", "body": content})
 
     async def send(message: Message) -> None:

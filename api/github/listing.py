@@ -50,8 +50,10 @@ class Selected(NamedTuple):
 
 def filter_of(req: ApiRequest) -> Filter:
     """Returns the filters in a REST request's query string. Raises ``Problem`` for an unsupported filter."""
-    kind, visibility = req.choice("type", "all", "owner", *VISIBILITIES), req.choice("visibility", "all", *VISIBILITIES)
-    wanted, visibilities = set(req.query("affiliation").replace(",", " ").split()), {kind, visibility} & set(VISIBILITIES)
+    kind = req.choice("type", "all", "owner", *VISIBILITIES)
+    visibility = req.choice("visibility", "all", *VISIBILITIES)
+    wanted = set(req.query("affiliation").replace(",", " ").split())
+    visibilities = {kind, visibility} & set(VISIBILITIES)
     only_own = kind == "owner" and "owner" not in req.parts
     if wanted - {"owner", "collaborator", "organization_member"}:
         raise problem("invalid-request", "Invalid affiliation: must be a list of owner, collaborator, organization_member.")
@@ -59,11 +61,13 @@ def filter_of(req: ApiRequest) -> Filter:
         raise problem("invalid-request", "Cannot filter repositories by time: omit the 'since' and 'before' parameters.")
 
     def matches(name: RepoId) -> bool:
-        settings, holder = req.access_state.named(name), req.who.holder
+        settings = req.access_state.named(name)
+        holder = req.who.holder
         is_visible = visibilities <= {settings.visibility}
         if not is_visible or not (wanted or only_own):
             return is_visible
-        owner, groups = req.access_state.present_owner(name.partition("/")[0]), req.access_state.groups_of(holder)
+        owner = req.access_state.present_owner(name.partition("/")[0])
+        groups = req.access_state.groups_of(holder)
         granted = partial(req.access_state.role_among, settings.grants)
         affiliated = {"owner": owner == holder or req.service.access.open, "collaborator": bool(granted(holder))}
         affiliated["organization_member"] = any(group == owner or granted(group) for group in groups)
@@ -86,13 +90,15 @@ async def select(req: ApiRequest, owner: str, wanted: Filter, window: slice, cur
     offset, _, after = cursor.partition(":")
     total, after = (window.start, after) if after and offset == str(window.start) else (0, "")
     first = window.start if after or window.start >= CURSOR_FROM else 0  # from this offset, voters confirm each repository
-    found, count = list[Register](), window.stop - first
+    found = list[Register]()
+    count = window.stop - first
     async with _turn(req), aclosing(_readable(req, owner, wanted, after)) as pages:
         async for page in pages:
             waiting = page[max(first - total, 0) :]
             total += len(page)
             while waiting and (size := min(count + 1 - len(found), PAGE_MAX)):
-                batch, waiting = waiting[:size], waiting[size:]
+                batch = waiting[:size]
+                waiting = waiting[size:]
                 found += (existing := await req.service.directory.located(batch))
                 total -= len(batch) - len(existing)
             if total >= window.stop + COUNTED_MAX:
@@ -139,7 +145,8 @@ async def _readable(req: ApiRequest, owner: str, wanted: Filter, after: str) -> 
 async def _names(
     req: ApiRequest, owner: str, within: Reach | None, after: str
 ) -> AsyncGenerator[list[tuple[RepoId, RepoId]], None]:
-    access, directory = req.access_state, req.service.directory
+    access = req.access_state
+    directory = req.service.directory
     unlisted = (
         ACCESS_REPOSITORY.key if req.service.access.open and access.lists.enabled else None
     )  # also hidden in the native API

@@ -64,7 +64,8 @@ class CommitRoutes:
         note(request, outcome)
         if outcome.kind in (OutcomeKind.UNKNOWN, OutcomeKind.ABORTED):
             return unconfirmed(name, outcome)
-        made, region = msgspec.json.decode(result.body), region_of(name)
+        made = msgspec.json.decode(result.body)
+        region = region_of(name)
         shown = FilesCommitted(
             **committed(name, outcome, req.config.me),
             ref=_update(outcome).ref,
@@ -100,12 +101,14 @@ class _Commit:
     def _key(self) -> str | None:
         """Returns the idempotency key, scoped to this client and this repository. A recreated repository gets a new scope. A
         repository token is identified by the repository's id, because the repository may be renamed between two attempts."""
-        register, holder = self._req.register, self._req.who.holder
+        register = self._req.register
+        holder = self._req.who.holder
         scoped = f"{register.deleted_at_version} {register.repository if '/' in holder else holder} {self._given_key}"
         return self._given_key and f"commit {sha256(scoped.encode()).hexdigest()}"
 
     async def _build(self, ref: RefName, old: str) -> CallResult:
-        req, asked = self._req, self._target
+        req = self._req
+        asked = self._target
         if key := self._key():
             self._earlier = await req.service.writes.pushed_with(await req.target(), key, req.register.position.version)
             if self._earlier is not None:

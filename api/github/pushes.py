@@ -95,7 +95,8 @@ def require_committed(req: ApiRequest, outcome: Outcome | None) -> None:
 
 async def push_release(req: ApiRequest, commands: Sequence[Command], pack: bytes) -> Outcome:
     """Atomically pushes a new tag and the hidden refs that store its release. See ``NewTag.push``."""
-    output, txn = _HookOutput(), take_txn(req.request.scope)
+    output = _HookOutput()
+    txn = take_txn(req.request.scope)
     request = PushRequest(await req.target(), commands, _chunks(pack), atomic=True, say=output.add, txn=txn)
     # The node has built the pack, so a client's size limit does not apply, and another release's lost file is no obstacle.
     request = replace(request, source_bytes=len(pack), options=(MISSING_FILES_OPTION,))
@@ -106,9 +107,12 @@ async def push_release(req: ApiRequest, commands: Sequence[Command], pack: bytes
 
 async def _push(req: ApiRequest, commands: Sequence[Command], result: CallResult, key: str | None) -> Outcome:
     """Pushes the objects. Returns a rejected outcome only if the ref has moved; other rejections raise ``Problem``."""
-    pack, stores, output = _chunks(result.pack or EMPTY_PACK), None if commands else Oid(result.oid), _HookOutput()
+    pack = _chunks(result.pack or EMPTY_PACK)
+    stores = None if commands else Oid(result.oid)
+    output = _HookOutput()
     with _as_problems():
-        name, txn = await req.target(), take_txn(req.request.scope)
+        name = await req.target()
+        txn = take_txn(req.request.scope)
         request = PushRequest(name, commands, pack, say=output.add, key=key, stores=stores, txn=txn)
         outcome = await req.service.pushes.push(request, req.by)
     if outcome.kind is OutcomeKind.REJECTED and outcome.code_of(_first_rejection(outcome)[0]) not in _STALE:

@@ -39,7 +39,8 @@ class _Update(Struct):
 
 
 async def branches(req: ApiRequest) -> Response:
-    protected, wanted = _protection(req), _BOOLEANS[req.choice("protected", *_BOOLEANS)]
+    protected = _protection(req)
+    wanted = _BOOLEANS[req.choice("protected", *_BOOLEANS)]
 
     def is_listed(ref: str) -> bool:
         return ref.startswith("refs/heads/") and (wanted is None or wanted == protected(ref))
@@ -57,7 +58,8 @@ async def branch(req: ApiRequest) -> Response:
     if not (found := req.register.refs.get(ref := RefName(f"refs/heads/{name}"))):
         raise not_offered(req.request.scope["path"]) if "/protection" in name else problem("content-absent", "Branch not found")
     result = await req.run("summary", Rev(name, found.oid))
-    url, protected = f"{req.api_url}/branches/{escaped(name)}", _protection(req)(ref)
+    url = f"{req.api_url}/branches/{escaped(name)}"
+    protected = _protection(req)(ref)
     shown = {
         "name": name,
         "commit": Raw(await asyncio.to_thread(b"".join, inflated(result.body)) if result.compressed else result.body),
@@ -84,7 +86,8 @@ async def one(req: ApiRequest) -> Response:
 
 async def matching(req: ApiRequest, *, required: bool = False) -> Response:
     req.require_refs()
-    prefix, paging = _named(req), req.paging(REFS_PER_PAGE)
+    prefix = _named(req)
+    paging = req.paging(REFS_PER_PAGE)
     names = await _page(req, paging, lambda ref: ref.startswith(prefix))
     if required and not names and paging.page == 1:
         raise problem("content-absent", "Not Found")

@@ -114,8 +114,11 @@ async def upload_asset(req: ApiRequest) -> Response:
     asset is checked before the body is read, and again before the file is stored.
 
     Unlike on GitHub, ``replaces`` names an asset that the same change removes, and ``digest`` states the expected content."""
-    release, headers, files = await _release(req), req.request.headers, req.service.files
-    length, content_type = headers.get("content-length", ""), headers.get("content-type") or "application/octet-stream"
+    release = await _release(req)
+    headers = req.request.headers
+    files = req.service.files
+    length = headers.get("content-length", "")
+    content_type = headers.get("content-type") or "application/octet-stream"
     if not (length.isdecimal() and len(length) < 19) or "content-encoding" in headers:
         raise lfs_problem("length-required")
     if not int(length) or max(len(req.query("label")), len(content_type)) > NAME_LENGTH_MAX:
@@ -124,7 +127,8 @@ async def upload_asset(req: ApiRequest) -> Response:
     if imported := imported_in_query(req):
         await check_importer(req)
         asset = replace(asset, origin=imported.origin, uploader=imported.author or req.login)
-    body, account = RequestBody(req.request.receive, dict(headers.raw), req.config), req.who.holder.partition("/")[0]
+    body = RequestBody(req.request.receive, dict(headers.raw), req.config)
+    account = req.who.holder.partition("/")[0]
 
     def add(old: Release, _: Sequence[Release], now_ms: int) -> Release:
         kept = (each for each in old.assets if str(each.id) != req.query("replaces"))
@@ -172,7 +176,9 @@ async def _releases(req: ApiRequest) -> list[Release]:
 
 async def _release(req: ApiRequest) -> Release:
     """Returns the release that the path names: by its tag, by its ID, or as ``latest``."""
-    releases, tag, word = await _releases(req), req.parts.get("tag"), req.parts.get("release")
+    releases = await _releases(req)
+    tag = req.parts.get("tag")
+    word = req.parts.get("release")
     named = (each for each in releases if str(each.id) == word or (each.tag == tag and not each.draft))
     if found := latest_of(releases) if word == "latest" and req.reads else next(named, None):
         return found
@@ -231,7 +237,8 @@ def _tag_ref(release: Release) -> RefName:
 
 def _check_right(req: ApiRequest, *releases: Release) -> None:
     """A client may change a release only if it could create the release's tag."""
-    access, register = req.service.access, req.register
+    access = req.service.access
+    register = req.register
     creations = [RefUpdate(ref, ZERO_OID, register.object_format.empty_tree) for ref in set(map(_tag_ref, releases))]
     if not access.open:
         for ref, reason in protect.refused(access.state, req.who, register.repository, register.head, creations)[0].items():
@@ -249,7 +256,8 @@ async def _write(
 
 
 def _shown(req: ApiRequest, release: Release) -> Json:
-    url, tag = f"{req.api_url}/releases/{release.id}", quote(f"refs/tags/{release.tag}")
+    url = f"{req.api_url}/releases/{release.id}"
+    tag = quote(f"refs/tags/{release.tag}")
     return {
         "url": url,
         "assets_url": f"{url}/assets",

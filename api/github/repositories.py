@@ -56,7 +56,8 @@ class _NewFork(Struct):
 
 async def user(req: ApiRequest) -> Response:
     """Describes an owner. Answers for every valid name, as any name can own repositories. Hides accounts from guests."""
-    named, access = "owner" in req.parts, req.service.access
+    named = "owner" in req.parts
+    access = req.service.access
     await req.identify()
     login = owner_in_path(req) if named else req.login
     if req.signed_in and login != req.login and login not in access.state.records:
@@ -89,7 +90,8 @@ async def public_organizations(req: ApiRequest) -> Response:
 
 async def index(req: ApiRequest) -> Response:
     await req.identify()
-    paging, owner = req.paging(), req.parts.get("owner", "").lower()
+    paging = req.paging()
+    owner = req.parts.get("owner", "").lower()
     found, total, cursor = await listing.select(req, owner, listing.filter_of(req), paging.window, req.query("after"))
     req.link(paging, total if total < paging.window.stop + listing.COUNTED_MAX else None, cursor)
     return req.answer([summary(req, each) for each in found])
@@ -107,7 +109,8 @@ async def by_id(req: ApiRequest) -> Response:
 
 
 async def show(req: ApiRequest, status: int = 200) -> Response:
-    register, name = req.register, await req.target()
+    register = req.register
+    name = await req.target()
     first = await listing.change_after(req, name, register.deleted_at_version)
     last = await listing.change_after(req, name, register.position.version - 1)
     created, changed = (timestamp(each.at_ms // 1000 if each else 0) for each in (first, last))
@@ -181,7 +184,8 @@ async def delete(req: ApiRequest) -> Response:
 def owner_in_path(req: ApiRequest) -> OwnerId:
     """Returns the present name of the owner in the path. A guest learns a new name only if the owner has a public repository.
     The caller must be identified first."""
-    access, asked = req.access_state, check_owner(req.parts["owner"].lower())
+    access = req.access_state
+    asked = check_owner(req.parts["owner"].lower())
     present = OwnerId(access.present_owner(asked))
     if req.signed_in or present == asked:
         return present
@@ -226,7 +230,8 @@ def organization_of(req: ApiRequest, login: str) -> Json:
 
 def organization_in_detail(req: ApiRequest, login: OwnerId) -> Json:
     """Adds a group's settings, if the caller has a role in it."""
-    shown, record = organization_of(req, login), req.access_state.records.get(login)
+    shown = organization_of(req, login)
+    record = req.access_state.records.get(login)
     if isinstance(record, Group) and req.may(Right.READ, login):
         shown["members_can_create_repositories"] = record.writers_create
     return shown

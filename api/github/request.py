@@ -84,7 +84,9 @@ class Backend:
 
     def __init__(self, service: Service, config: Config, workers: Workers | None) -> None:
         """``workers`` is ``None`` only in an application that has no storage."""
-        self.service, self.config, self.workers = service, config, workers
+        self.service = service
+        self.config = config
+        self.workers = workers
         self.turns = ConcurrencyLimiter(
             "REST writes", at_once=64, at_once_each=1, waiting=512, wait_s=Timing().limit_s, each="ref"
         )
@@ -250,7 +252,8 @@ class ApiRequest(PageRequest):
             pages["next"] = paging.page + 1
         elif total > paging.window.stop:
             pages |= {"next": paging.page + 1, "last": -(-total // paging.size)}
-        url, query = self.site_url + quote(self.request.scope["path"]), dict(self.request.query_params)
+        url = self.site_url + quote(self.request.scope["path"])
+        query = dict(self.request.query_params)
         query.pop("after", None)
         queries = {rel: {**query, "page": page} for rel, page in pages.items()}
         if cursor and "next" in queries:

@@ -32,7 +32,9 @@ class _NewStatus(Struct):
 
 async def create(req: ApiRequest) -> Response:
     """Creates a status. A local read is enough if this node knows the commit, because the write is a compare-and-set."""
-    asked, word, name = req.decode_body(_NewStatus), req.parts["rev"], await req.target()
+    asked = req.decode_body(_NewStatus)
+    word = req.parts["rev"]
+    name = await req.target()
     try:
         req.found = await req.service.reads.read(name, Consistency.LOCAL)
     except RepositoryAbsent:  # this node may have missed the creation
@@ -61,7 +63,8 @@ async def combined(req: ApiRequest) -> Response:
     if _names_a_ref(req, "status"):
         return await contents.commit(req)
     commit, found = await _statuses(req)
-    current, url = statuses.latest(found), f"{req.api_url}/commits/{commit}"
+    current = statuses.latest(found)
+    url = f"{req.api_url}/commits/{commit}"
     shown = {
         "state": statuses.combined_state(current),
         "statuses": [_shown(req, status) for status in req.page_of(current)],

@@ -30,7 +30,8 @@ async def upload(call: Call, sha256: str) -> None:
 
 async def download(call: Call, sha256: str) -> None:
     await call.admit(Right.FETCH, "object")
-    exchange, name = call.exchange, Digest(sha256)
+    exchange = call.exchange
+    name = Digest(sha256)
     require_complete(register := await call.register())
     file = (await call.service.files.relatives.find(register, [name], call.by)).get(name)
     if file is None:  # a hash alone must not give access to another repository's file (L3)

@@ -134,8 +134,10 @@ class AccessRoutes:
         self._config = config
         self._listing = asyncio.Semaphore(LISTS_MAX)
         self.router = RestRouter(tags=["access"], route_class=TaggedRoute)
-        add, link = self.router.add, {200: ("Link",)}
-        refusals, writing = ("bad-name", "bad-record", "repository-absent"), (*BODY_PROBLEMS, *READ_PROBLEMS, *WRITE_PROBLEMS)
+        add = self.router.add
+        link = {200: ("Link",)}
+        refusals = ("bad-name", "bad-record", "repository-absent")
+        writing = (*BODY_PROBLEMS, *READ_PROBLEMS, *WRITE_PROBLEMS)
         page = documented({200: AccessPage}, ("bad-name", *READ_PROBLEMS), headers=link)
         log_page = documented({200: AccessLog}, ("bad-name", *FRESHNESS_PROBLEMS), headers=link)
         changed = documented({200: AccessChanged, 202: Unsettled}, (*refusals, "precondition-failed", *writing))
@@ -175,12 +177,14 @@ class AccessRoutes:
         self, request: Request, cursor: Cursor = None, limit: Limit = 100, name: OneRecord = None, entries: EntryLimit = None
     ) -> Response:
         """List the access records that the caller may edit."""
-        access, after = self._service.access, read_cursor(cursor)
+        access = self._service.access
+        after = read_cursor(cursor)
         await refresh_records(access, request.headers)
         who = await visitor(access, by(request))
         if name and "/" in name:  # an owner's former name has a record of its own, which says so
             name = await self._service.edits.present_name(by(request), check_name(name))
-        state, (last, is_cut, _) = access.state, after.partition(" ")
+        state = access.state
+        last, is_cut, _ = after.partition(" ")
         all_ = right_of(state, who, CLUSTER) >= Right.ADMIN
 
         def page() -> AccessPage:
@@ -221,7 +225,8 @@ class AccessRoutes:
         register = await self._service.reads.require_exists(name, Consistency.LINEARIZABLE)
         access = self._service.access
         await refresh_records(access, request.headers)
-        state, following = access.state, None
+        state = access.state
+        following = None
         if account is not None:
             account = state.present_owner(account)
             holders = [

@@ -21,9 +21,11 @@ def records_page(
     """Returns as many of the records as fit in one response, and at least one. The second result is the position at which a
     record was cut off, if any: its name, a field and a key. ``after`` is the position at which the previous page ended."""
     shown: dict[str, Any] = {}
-    size, left = 0, entries
+    size = 0
+    left = entries
     for name in names:
-        record, cut = access.records[name], ""
+        record = access.records[name]
+        cut = ""
         if left is not None:
             resumed, _, position = after.partition(" ")
             record, cut = _portion(record, position if resumed == name else "", left)

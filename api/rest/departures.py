@@ -48,9 +48,12 @@ SETTLE_BODY = {
 
 class DepartureRoutes:
     def __init__(self, service: Service, config: Config) -> None:
-        self._service, self._config = service, config
+        self._service = service
+        self._config = config
         self.router = RestRouter(tags=["access"], route_class=TaggedRoute)
-        add, link, refusals = self.router.add, {200: ("Link",)}, ("bad-name", "bad-record", "owner-absent", "no-such-path")
+        add = self.router.add
+        link = {200: ("Link",)}
+        refusals = ("bad-name", "bad-record", "owner-absent", "no-such-path")
         left = documented({200: LeftoverPage}, READ_PROBLEMS, headers=link)
         shown = documented({200: DeparturePage}, (*refusals, *READ_PROBLEMS), headers=link)
         settled = documented({200: DeparturePage}, (*refusals, *BODY_PROBLEMS, *READ_PROBLEMS, *WRITE_PROBLEMS))

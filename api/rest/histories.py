@@ -47,7 +47,8 @@ def history_page(register: Register, entries: Sequence[HistoryEntry]) -> History
 
 def entry_of(entry: HistoryEntry) -> Entry:
     change = entry.change
-    position, handover = change.position, change.handover
+    position = change.position
+    handover = change.handover
     return Entry(
         version=position.version,
         digest=position.digest,

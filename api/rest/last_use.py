@@ -34,7 +34,8 @@ class LastUseRoutes:
 
     async def show(self, request: Request, holder: Holder, cursor: Cursor = None, limit: Limit = 100) -> Response:
         """List when each token and key was last used. The caller must administer the account or repository."""
-        after, name = read_cursor(cursor), await self._administered(by(request), holder)
+        after = read_cursor(cursor)
+        name = await self._administered(by(request), holder)
         record = self._service.access.state.records.get(name)
         held: dict[str, Token | Key] = {**dict(parts.page(tokens_of(record), after, limit + 1)), **keys_of(record)}
         labels = sorted(label for label in held if label > after)

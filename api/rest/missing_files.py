@@ -36,7 +36,8 @@ class MissingFileRoutes:
         self, request: Request, name: Name, fresh: Fresh, cursor: Cursor = None, limit: Limit = 100
     ) -> Response:
         """List the Git LFS files that are referenced by the repository's commits but were never uploaded."""
-        service, after = self._service, read_cursor(cursor)
+        service = self._service
+        after = read_cursor(cursor)
         client = client_of(service.access, request.state.who, request.scope)
         register = await service.reads.read(name, fresh.consistency, fresh.at_least, client=client)
         missing = await service.missing_files.of(register, SEARCH_WAIT_S)

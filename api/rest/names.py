@@ -106,7 +106,8 @@ class NameRoutes:
         note(request, outcome)
         if outcome and outcome.kind is not OutcomeKind.COMMITTED:
             return unconfirmed(name, outcome)
-        shown, txn = self._service.access.state.lists.name_of(name.key), outcome.txn if outcome else ""
+        shown = self._service.access.state.lists.name_of(name.key)
+        txn = outcome.txn if outcome else ""
         changes = shown_changes(changes_in(outcome))
         return answer(
             Named(

@@ -119,7 +119,8 @@ def model_of(shape: type) -> type[BaseModel]:
 
 def _annotation(hint: Any) -> Any:
     """Translates the type of an answer's field, with its markers, for pydantic."""
-    origin, arguments = get_origin(hint), get_args(hint)
+    origin = get_origin(hint)
+    arguments = get_args(hint)
     if origin is NotRequired:
         return _annotation(arguments[0])
     if origin is Annotated:

@@ -57,7 +57,9 @@ class OutpostRoutes:
         self.router = RestRouter(tags=["repositories"], route_class=TaggedRoute)
         reading = ("bad-name", "no-such-path", "repository-absent", *READ_PROBLEMS)
         writing = ("bad-record", "upgrade-blocked", *reading, *WRITE_PROBLEMS)
-        one, paged, link = f"{_ONE}/outposts/{{region}}", ("cursor", "limit"), {200: ("Link",)}
+        one = f"{_ONE}/outposts/{{region}}"
+        paged = ("cursor", "limit")
+        link = {200: ("Link",)}
         edited = documented({200: OutpostPage}, (*writing, *BODY_PROBLEMS))
         conflicts = documented({200: ConflictPage}, reading, headers=link)
         everywhere = documented({200: OutpostPage}, READ_PROBLEMS, headers=link)
@@ -100,7 +102,8 @@ class OutpostRoutes:
         self, request: Request, name: Name, fresh: Fresh, cursor: Cursor = None, limit: Limit = 100
     ) -> Response:
         """List the ref values that lost a conflict between the home region and an outpost."""
-        service, after = self._service, read_cursor(cursor)
+        service = self._service
+        after = read_cursor(cursor)
         client = client_of(service.access, request.state.who, request.scope)
         register = await service.reads.read(name, fresh.consistency, fresh.at_least, client=client)
         wanted = (ref for ref in register.refs if ref.startswith(CONFLICTS_PREFIX) and ref > after)

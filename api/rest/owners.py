@@ -44,7 +44,8 @@ class OwnerRoutes:
 
     async def rename(self, request: Request, owner: Owner) -> Response:
         """Rename an account or a group. A request works for a few seconds, so repeat it until `finished` is true."""
-        old, new = check_owner(owner), check_owner((await read_json(request, _Rename, self._config)).to)
+        old = check_owner(owner)
+        new = check_owner((await read_json(request, _Rename, self._config)).to)
         done = await self._service.owners.rename(old, new, by=by(request))
         shown = OwnerRenamed(
             name=new,
@@ -58,7 +59,8 @@ class OwnerRoutes:
     async def unfinished(self, request: Request, cursor: Cursor = None, limit: Limit = 100) -> Response:
         """List the renames that must be repeated."""
         found, last = await self._service.owners.unfinished(read_cursor(cursor), limit)
-        access, following = self._service.access.state, last and write_cursor(last)
+        access = self._service.access.state
+        following = last and write_cursor(last)
         renames = [UnfinishedRename(kind="user" if access.user(new) else "group", former=old, name=new) for old, new in found]
         headers = link_next(request, cursor=following, limit=limit) if following else None
         return answer(RenamePage(renames=renames, next=following), headers=headers)

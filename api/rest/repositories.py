@@ -172,8 +172,10 @@ class RepositoryRoutes:
         self._add_routes()
 
     def _add_routes(self) -> None:
-        add, one = self.router.add, "/repos/{owner}/{repo}"
-        absent, position = ("bad-name", "repository-absent"), (VERSION_HEADER, DIGEST_HEADER)
+        add = self.router.add
+        one = "/repos/{owner}/{repo}"
+        absent = ("bad-name", "repository-absent")
+        position = (VERSION_HEADER, DIGEST_HEADER)
 
         def write(model: type, *problems: str, status: int = 200) -> Responses:
             return documented({status: model, 202: Unsettled}, (*problems, *WRITE_PROBLEMS), headers={status: position})
@@ -344,7 +346,8 @@ class RepositoryRoutes:
                 return False  # hide this internal repository: clients of an open cluster expect only the ones they created
             return right_of(access.state, who, repository) >= Right.FETCH
 
-        directory, found = self._service.directory, list[Register]()
+        directory = self._service.directory
+        found = list[Register]()
         reach = await directory.reach(self._service.access.state, who)
         while len(found) < count:
             page = await directory.repositories(after, count, readable, reach, prefix)

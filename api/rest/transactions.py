@@ -62,7 +62,8 @@ class TransactionRoutes:
         record = await find(self._service, by(request), check_txn_id(transaction_id), base_of(repo, base), admin=admin)
         if record is None:
             raise problem("transaction-absent")
-        shown, access = state_of(record), self._service.access.state
+        shown = state_of(record)
+        access = self._service.access.state
         if right_of(access, request.state.who, record.repository) >= Right.FETCH:
             shown["name"] = access.lists.name_of(access.lists.home_id(record.repository))
         headers = {CONSISTENCY_HEADER: Consistency.LOCAL.value, **position_headers(record.position)}

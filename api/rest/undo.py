@@ -123,7 +123,8 @@ class UndoRoutes:
 
 
 def _shown(entry: ReflogEntry) -> RefChange:
-    request, update = entry.request, entry.update
+    request = entry.request
+    update = entry.update
     old, new = (None if oid == ZERO_OID else oid for oid in (update.old, update.new))
     return RefChange(
         version=entry.version,

@@ -37,7 +37,8 @@ class ClientTransport(asyncio.Transport):
 
     def uncork(self) -> None:
         """Sends any buffered response headers without waiting for another write."""
-        head, self._corked = self._corked, None
+        head = self._corked
+        self._corked = None
         if head:
             self._inner.write(head)
 
@@ -73,7 +74,8 @@ class ClientTransport(asyncio.Transport):
         elif not self._corked:
             self._corked = bytes(data)
         else:
-            head, self._corked = self._corked, None
+            head = self._corked
+            self._corked = None
             # Avoid writelines: on Python 3.12.1 and 3.13.0, it can leave a dead socket registered with the loop.
             self._inner.write(b"".join((head, data)))
 
@@ -105,7 +107,9 @@ class ClientTransport(asyncio.Transport):
         if self._stalled_since is None or now - self._stalled_since < self._limits.write_stall_s:
             return False
         waiting = self._inner.get_write_buffer_size()
-        taken, self._stalled_bytes, self._stalled_since = self._stalled_bytes - waiting, waiting, now
+        taken = self._stalled_bytes - waiting
+        self._stalled_bytes = waiting
+        self._stalled_since = now
         return taken < self._limits.write_bytes_min
 
     # ------------------------------------------------------------ passed through

@@ -74,7 +74,8 @@ class Connections:
     """All connections of one server. Decides which are admitted and which have waited too long."""
 
     def __init__(self, limits: Limits, request_log: RequestLog | None = None) -> None:
-        self.limits, self.forwarding_limits = limits, limits.for_forwarding()
+        self.limits = limits
+        self.forwarding_limits = limits.for_forwarding()
         self.request_log = request_log or RequestLog()
         self.refused = 0
         self.draining = False
@@ -186,7 +187,8 @@ class Connection(HttpToolsProtocol):
             self._refuse("busy", f"This node has reached its connection limit of {most}; try again later, or ask another node.")
 
     def set_client(self, address: str) -> None:
-        self.client, self.proxy = (address, 0), address if address in self._proxies else None
+        self.client = (address, 0)
+        self.proxy = address if address in self._proxies else None
 
     def connection_lost(self, exc: Exception | None) -> None:
         self._connections.leaving.discard(self)
@@ -231,7 +233,8 @@ class Connection(HttpToolsProtocol):
         """Feeds the parser. While headers are being read, the parser gets no more bytes than the header limit allows."""
         while data and self._phase in (ConnectionPhase.IDLE, ConnectionPhase.HEAD):  # forwarded requests get a higher limit
             room = self._limits.header_bytes_max - self._head_bytes
-            piece, data = data[:room], data[room:]
+            piece = data[:room]
+            data = data[room:]
             self._head_bytes += len(piece)
             self.parser.feed_data(piece)
             if (
@@ -348,8 +351,10 @@ class Connection(HttpToolsProtocol):
         assert size, "an empty chunk would end the answer"
         async with self._connections.sending:
             await asyncio.sleep(0)
-        chunked, begun = self.cycle.chunked_encoding, False
-        end, frame = at + size, b"%x\r\n" % size if chunked else b""
+        chunked = self.cycle.chunked_encoding
+        begun = False
+        end = at + size
+        frame = b"%x\r\n" % size if chunked else b""
         self.cycle.expected_content_length -= 0 if chunked else size
         plug_bytes = TLS_PLUG_BYTES if self._encrypted else PLUG_BYTES
         while at < end:
@@ -366,7 +371,9 @@ class Connection(HttpToolsProtocol):
             plug = os.pread(file.fileno(), min(plug_bytes, end - at), at)
             assert plug or at == end, "the file is shorter than its declared size"
             self.transport.write(frame + plug)
-            at, frame, begun = at + len(plug), b"", True
+            at = at + len(plug)
+            frame = b""
+            begun = True
         if chunked:
             self.transport.cork()  # send the chunk's terminator together with the next write
             self.transport.write(b"\r\n")
@@ -458,7 +465,8 @@ class Connection(HttpToolsProtocol):
         if self._window_bytes < self._limits.body_bytes_min:
             self._refuse("request-timeout", f"The body made no progress for {self._limits.body_stall_s:g} s.")
             return
-        self._window_bytes, self._waited_s = 0, 0.0
+        self._window_bytes = 0
+        self._waited_s = 0.0
         self._waiting_since = None if self._waiting_since is None else now
 
     # ------------------------------------------------------------ draining

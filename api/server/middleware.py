@@ -126,7 +126,8 @@ def explained(error: Exception, scope: Scope) -> Response:
 
 def noted(error: Exception, scope: Scope) -> Problem:
     """Converts an exception to a problem and records it in the log entry. Internal and storage errors are also logged."""
-    what, log_entry = as_problem(error), log_entry_of(scope)
+    what = as_problem(error)
+    log_entry = log_entry_of(scope)
     if what.kind.slug == "internal-error":
         log.error("internal error", path=scope["path"], request_id=log_entry.request_id, exc_info=error)
     elif isinstance(error, StorageError | FetchFailed) and not isinstance(error, ArchiveRefused):

@@ -14,13 +14,15 @@ import structlog
 from node.common.logs import Throttle
 from node.common.text.hosts import parse_address
 
-V1, V2 = b"PROXY ", b"\r\n\r\n\0\r\nQUIT\n"
+V1 = b"PROXY "
+V2 = b"\r\n\r\n\0\r\nQUIT\n"
 V1_BYTES_MAX = 107
 V2_FIXED_BYTES = 16
 BYTES_MAX = 4096
 """Version 2 allows 64 KiB of extensions. Load balancers send a few hundred bytes at most."""
 
-_V2_LOCAL, _V2_PROXY = 0x20, 0x21
+_V2_LOCAL = 0x20
+_V2_PROXY = 0x21
 _V2_FAMILIES = {0x11: (socket.AF_INET, 4), 0x21: (socket.AF_INET6, 16)}
 """TCP over IPv4 and over IPv6, with the size of an address."""
 
@@ -66,7 +68,9 @@ def _version_1(data: bytes) -> Header | None:
 def _version_2(data: bytes) -> Header | None:
     if len(data) < V2_FIXED_BYTES:
         return None
-    command, family, size = data[12], data[13], V2_FIXED_BYTES + int.from_bytes(data[14:16])
+    command = data[12]
+    family = data[13]
+    size = V2_FIXED_BYTES + int.from_bytes(data[14:16])
     if command not in (_V2_LOCAL, _V2_PROXY):
         raise BadHeader("the version or command is unknown")
     if size > BYTES_MAX:
@@ -172,7 +176,8 @@ async def read_client(connected: socket.socket, silent_s: float) -> str | None:
 
 
 async def _readable(connected: socket.socket) -> None:
-    loop, readable = asyncio.get_running_loop(), asyncio.Event()
+    loop = asyncio.get_running_loop()
+    readable = asyncio.Event()
     loop.add_reader(connected, readable.set)
     try:
         await readable.wait()

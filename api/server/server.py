@@ -111,7 +111,8 @@ class FrontServer(uvicorn.Server):
         self._on_draining = on_draining
         self._busy = busy
         self._cut = False
-        self._connections, limits = connections, connections.limits
+        self._connections = connections
+        limits = connections.limits
         self._proxies = proxies
         self._certificate = certificate
         self._peers = peers
@@ -170,7 +171,8 @@ class FrontServer(uvicorn.Server):
 
     def _tick(self) -> None:
         """Updates the date and enforces timeouts. It also runs during a drain, so that slow clients cannot delay shutdown."""
-        loop, connections = asyncio.get_running_loop(), self._connections
+        loop = asyncio.get_running_loop()
+        connections = self._connections
         self.server_state.default_headers = [(b"date", format_date_time(time.time()).encode()), *self.config.encoded_headers]
         pause_s = CROWDED_TICK_S if connections.crowded or connections.leaving or self.should_exit else TICK_S
         self._timer = loop.call_later(min(pause_s, connections.limits.header_timeout_s / 4), self._tick)
@@ -185,7 +187,9 @@ class FrontServer(uvicorn.Server):
 
     async def shutdown(self, sockets: list[socket.socket] | None = None) -> None:
         log.info("draining", connections=len(self.server_state.connections), requests=len(self.server_state.tasks))
-        loop, limits, served = asyncio.get_running_loop(), self._connections.limits, self._connections.served
+        loop = asyncio.get_running_loop()
+        limits = self._connections.limits
+        served = self._connections.served
         self._connections.draining = True
         self._on_draining()
         overdue = loop.call_later(limits.drain_s, self._cancel, set(self.server_state.tasks))
@@ -210,7 +214,8 @@ class FrontServer(uvicorn.Server):
 
     async def _close_port(self, listeners: Sequence[socket.socket]) -> None:
         """Accepts all pending connections, then closes the port. Closing first would reset those connections."""
-        loop, accepted = asyncio.get_running_loop(), []
+        loop = asyncio.get_running_loop()
+        accepted = []
         for listener in listeners:
             loop.remove_reader(listener)
         await asyncio.sleep(IDLE_POLL_S)  # asyncio drops accepted connections if the server closes before they are set up

@@ -35,7 +35,8 @@ class TlsLayer(asyncio.Protocol, asyncio.Transport):
         self._mutual = False
         self._context = context
         self._connection = connection
-        self._incoming, self._outgoing = ssl.MemoryBIO(), ssl.MemoryBIO()
+        self._incoming = ssl.MemoryBIO()
+        self._outgoing = ssl.MemoryBIO()
         self._tls = context.wrap_bio(self._incoming, self._outgoing, server_side=True)
         self._inner: asyncio.Transport
         self._established = False
@@ -98,7 +99,8 @@ class TlsLayer(asyncio.Protocol, asyncio.Transport):
         if self._hello[0] == HANDSHAKE_RECORD and len(self._hello) < 5 + int.from_bytes(self._hello[3:5]):
             return False
         if ALPN.encode() in self._hello:
-            self._tls, self._mutual = peers.server().wrap_bio(self._incoming, self._outgoing, server_side=True), True
+            self._tls = peers.server().wrap_bio(self._incoming, self._outgoing, server_side=True)
+            self._mutual = True
         self._peers = None
         self._hello.clear()
         return True

@@ -101,7 +101,10 @@ async def _tree_time(call: Call, exchange: GitExchange, register: Register, revi
 
 def _conversion(arguments: Sequence[bytes]) -> _Conversion | None:
     """Rewrites the request to ask for a plain tar. Returns ``None`` if git would answer with a list of formats or an error."""
-    form, level, kept, remaining = b"tar", None, [b"--format=tar"], iter(arguments)
+    form = b"tar"
+    level = None
+    kept = [b"--format=tar"]
+    remaining = iter(arguments)
     for argument in remaining:
         option, has_value, value = argument.partition(b"=")
         if option == b"--format":

@@ -67,8 +67,10 @@ class Call:
         Raises:
             Failed: for every refusal.
         """
-        ssh_context, log_entry = self.ssh_context, RequestLogEntry(new_request_id(), route, monotonic(), status=200)
-        access, scope = ssh_context.service.access, self.channel.scope(log_entry)
+        ssh_context = self.ssh_context
+        log_entry = RequestLogEntry(new_request_id(), route, monotonic(), status=200)
+        access = ssh_context.service.access
+        scope = self.channel.scope(log_entry)
         try:
             who = await admitted(access, self.by, self.right, self.name, scope, ssh_context.rate_limiter)
             exchange = self.channel.exchange(scope, pack=pack)

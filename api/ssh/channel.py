@@ -138,7 +138,8 @@ class Channel:
 
     async def _read(self) -> bytes:
         await asyncio.sleep(0)  # yield to other tasks, because reads from a fast client never block
-        piece, self._unread = self._unread, b""
+        piece = self._unread
+        self._unread = b""
         with suppress(ConnectionError):
             return piece or await self._loop.sock_recv(self._data, READ_BYTES)
         return b""
@@ -153,7 +154,8 @@ class Channel:
 
     def _pack(self, object_format: ObjectFormat) -> Receive:
         """Returns a ``receive`` that stops at the pack's checksum, because JGit and libgit2 send no EOF after a pack (S5)."""
-        before, last = object_format.hasher(), b""
+        before = object_format.hasher()
+        last = b""
 
         async def receive() -> Message:
             nonlocal last

@@ -34,7 +34,8 @@ class ConnectionLimiter(Generic[Who]):
             return True
         self.refused += 1
         most = max(self._by_client.values(), key=len)
-        oldest, leads = most[0], len(most) >= len(self._by_client.get(client, ())) + self._lead
+        oldest = most[0]
+        leads = len(most) >= len(self._by_client.get(client, ())) + self._lead
         if not leads and monotonic() - self._clients[oldest][1] < self._sure_s:
             return False
         self.leave(oldest)

@@ -20,7 +20,9 @@ _WHAT = "the fetch request"
 
 async def fetch_v2(call: Call) -> None:
     """Serves a protocol v2 fetch, in which each request is independent."""
-    ssh_context, channel, bytes_max = call.ssh_context, call.channel, call.ssh_context.config.fetch_request_bytes_max
+    ssh_context = call.ssh_context
+    channel = call.channel
+    bytes_max = call.ssh_context.config.fetch_request_bytes_max
     async with call.request("refs", shows=False) as exchange:
         register = await reads.for_capabilities(ssh_context.service, exchange, call.name, call.fresh)
         await channel.write([advertise.upload_pack_v2(register)])
@@ -32,7 +34,8 @@ async def fetch_v2(call: Call) -> None:
 
 async def fetch_v0(call: Call) -> None:
     """Serves a protocol v0 fetch, as used by JGit, libgit2, and git with plink."""
-    ssh_context, channel = call.ssh_context, call.channel
+    ssh_context = call.ssh_context
+    channel = call.channel
     async with call.request("refs", kind="refs") as exchange:
         register = await reads.to_fetch(ssh_context.service, exchange, call.name, call.fresh)
         await channel.write(await advertise.prepared(advertise.upload_pack_v0, register))

@@ -54,7 +54,8 @@ async def forward(ssh_context: SshContext, to: Elsewhere, command: ipc.Command, 
     """Runs the command on a node that has a copy, and passes on its exit status. Returns false if all stand-ins refused the
     command, which has then read no input. Raises ``Failed``."""
     assert ssh_context.upstream is not None
-    pushes, spoke = command.line[4:].startswith("receive-pack"), False
+    pushes = command.line[4:].startswith("receive-pack")
+    spoke = False
 
     async def body() -> AsyncIterator[bytes]:
         nonlocal spoke
@@ -89,7 +90,8 @@ async def forward(ssh_context: SshContext, to: Elsewhere, command: ipc.Command, 
 async def _input(channel: Channel, padding_s: float) -> AsyncIterator[bytes]:
     """Yields the client's input and periodic padding. Never ends: a client disconnect closes the connection to the voter."""
     loop = asyncio.get_running_loop()
-    padding_at, ended = loop.time() + padding_s, False
+    padding_at = loop.time() + padding_s
+    ended = False
     while True:
         if loop.time() >= padding_at:
             padding_at = loop.time() + padding_s
@@ -121,7 +123,8 @@ class ForwardedCommands:
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         request, txn, signed = self._upstream.accept(scope)
         context = msgspec.json.decode(signed, type=_Context)
-        request.repository, request.consistency = context.repository, context.consistency
+        request.repository = context.repository
+        request.consistency = context.consistency
         await self._upstream.consider(scope, context.repository)
         with request:
             try:
@@ -141,12 +144,14 @@ class ForwardedCommands:
 
     async def _run(self, context: _Context, txn: TxnId, pieces: AsyncIterator[bytes], send: Send) -> ipc.Packet | None:
         loop = asyncio.get_running_loop()
-        (data, their_data), (exits, their_exits) = socket.socketpair(), ipc.pair()
+        data, their_data = socket.socketpair()
+        exits, their_exits = ipc.pair()
         with data, exits, closing(Channel(their_data, their_exits, context.address, self._ssh_context.config)) as channel:
             data.setblocking(False)
             exits.setblocking(False)
             async with asyncio.TaskGroup() as tasks:
-                channel.client_url, channel.txn = context.client_url, txn
+                channel.client_url = context.client_url
+                channel.txn = txn
                 channel.ssh_url = context.ssh_url or channel.ssh_url
                 command = tasks.create_task(self._command(context, channel))
                 command.add_done_callback(lambda _: their_data.shutdown(socket.SHUT_RDWR))

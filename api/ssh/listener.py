@@ -65,7 +65,9 @@ class SshListener:
         self._signed_in = ConnectionLimiter[SshConnection](SIGNED_IN_MAX, lead=2)
         self._listener: socket.socket | None = None
         self._proxies = TrustedProxies(config.trusted_proxies)
-        self._watch, self._unnamed, self._connections = Tasks(), Tasks(), Tasks()
+        self._watch = Tasks()
+        self._unnamed = Tasks()
+        self._connections = Tasks()
         self._open: set[SshConnection] = set()
         self._ends_at: float | None = None
         self._failures = Throttle("ssh connection refused")

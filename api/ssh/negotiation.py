@@ -34,7 +34,8 @@ _HAVE = re.compile(f"have {OID_PATTERN}".encode())
 
 async def negotiate(call: Call, exchange: GitExchange, register: Register, share: Share) -> bytes:
     """Negotiates until the client sends ``done``. Returns the final request to git, whose response goes to the client."""
-    negotiation, channel = _Negotiation(call, exchange, register), call.channel
+    negotiation = _Negotiation(call, exchange, register)
+    channel = call.channel
     async with aclosing(
         channel.packets(call.ssh_context.config.fetch_request_bytes_max, "the fetch request", share)
     ) as packets:
@@ -100,12 +101,15 @@ class _Negotiation:
 
     async def _call_git(self, end: bytes) -> tuple[list[bytes], list[bytes]]:
         """Sends the current request to git, and returns the response's lines before and after its flush packet."""
-        ssh_context, body = self._call.ssh_context, self.request(end)
+        ssh_context = self._call.ssh_context
+        body = self.request(end)
         asked = await parse_request(body, 0)
         assert isinstance(asked, Objects), "it begins with a want"
         await self._call.check()
         ssh_context.rate_limiter.count(self._exchange.client)
-        parser, before, lines = PktParser(ssh_context.config.fetch_request_bytes_max), list[bytes](), list[bytes]()
+        parser = PktParser(ssh_context.config.fetch_request_bytes_max)
+        before = list[bytes]()
+        lines = list[bytes]()
         answer = ssh_context.service.fetches.upload_pack(
             self._register, UploadPackRequest(body, "", asked.same), client=self._exchange.client
         )
@@ -117,7 +121,8 @@ class _Negotiation:
                     if isinstance(packet, bytes):
                         lines.append(packet)
                     else:
-                        before, lines = lines, []
+                        before = lines
+                        lines = []
         return before, lines
 
 

@@ -23,7 +23,9 @@ async def push(call: Call) -> str:
     """Serves a push, and returns a hint for the user or an empty string.
 
     An idle client uses no push slot. As in git, rejected refs appear in the status report, and the exit code is still 0."""
-    service, config, channel = call.ssh_context.service, call.ssh_context.config, call.channel
+    service = call.ssh_context.service
+    config = call.ssh_context.config
+    channel = call.channel
     async with call.request("refs") as exchange:
         register = await reads.to_push(service, exchange, call.name, call.fresh)
         await channel.write(advertise.receive_pack(register))

@@ -26,8 +26,10 @@ async def show(req: PageRequest, typed: SubmittedForm = UNSENT) -> Page:
     access = req.service.access
     await access.try_refresh()  # refresh if possible; without a majority, local records are still useful
     who = req.who = await access.require(req.by, Right.FETCH, SELF)
-    state, current = access.state, who.name.rpartition("/")[2]
-    user, manages = state.user(who.holder), who.may >= Right.ADMIN
+    state = access.state
+    current = who.name.rpartition("/")[2]
+    user = state.user(who.holder)
+    manages = who.may >= Right.ADMIN
     held = tokens_of(state.records.get(who.holder))
     tokens = paging.entries(req, "tokens", held if manages else {name: held[name] for name in (current,) if name in held})
     uses = await req.service.last_uses.of({**dict(tokens.rows), **keys_of(user if manages else None)})
@@ -62,7 +64,9 @@ async def _refuse(req: PageRequest, fields: Fields) -> None:
 
 async def _create(req: PageRequest, fields: Fields) -> Page:
     """Creates a token. Shows it directly, as a redirect would require storing the secret. A resubmission creates no token."""
-    holder, name, days = forms.record_of(req), fields.get("name", "").strip(), fields.get("days", "")
+    holder = forms.record_of(req)
+    name = fields.get("name", "").strip()
+    days = fields.get("days", "")
     may = next((each for each in MAY if each == fields.get("may")), None)
     if may is None or days not in DAYS:
         raise NotDone("Not done: choose a scope and a lifetime for the token.")
@@ -81,7 +85,8 @@ async def _create(req: PageRequest, fields: Fields) -> Page:
 
 async def _revoke(req: PageRequest, fields: Fields) -> Response | None:
     """Revokes a token. Like the CLI, it also revokes the token's predecessor if the token was rotated."""
-    holder, name = forms.record_of(req), check_token_name(fields.get("name", ""))
+    holder = forms.record_of(req)
+    name = check_token_name(fields.get("name", ""))
     own = not req.by.login and req.who.name in (f"{holder}/{name}", f"{holder}/{name}~")
     message = "Clients that use it lose access. That cannot be undone."
     message += " You are signed in with it: you need another token to come back." if own else ""

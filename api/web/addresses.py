@@ -19,7 +19,8 @@ Handler = Callable[[PageRequest], Awaitable[Page | ASGIApp]]
 
 FETCH, READ, ADMIN = (Needs(right, On.REPOSITORY) for right in (Right.FETCH, Right.READ, Right.ADMIN))
 WRITE = Needs(Right.WRITE, On.REPOSITORY)
-CLUSTER_ADMIN, FULL_TOKEN = Needs(Right.ADMIN, On.CLUSTER), Needs(Right.ADMIN, On.SELF)
+CLUSTER_ADMIN = Needs(Right.ADMIN, On.CLUSTER)
+FULL_TOKEN = Needs(Right.ADMIN, On.SELF)
 VISITOR = Needs(Right.NONE, On.SELF)
 """For pages that need no sign-in, but do need current access records. ``EVERYBODY`` pages need neither."""
 

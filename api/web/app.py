@@ -75,7 +75,8 @@ class Web:
 
     async def _answer(self, req: PageRequest) -> Page | ASGIApp:
         scope = req.request.scope
-        path, query = scope["path"], scope["query_string"].decode("latin-1")
+        path = scope["path"]
+        query = scope["query_string"].decode("latin-1")
         if static.has(path):
             return static.answer(req.request)
         if name := go_import.repository_of(scope):

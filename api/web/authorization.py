@@ -36,7 +36,8 @@ Watchers = BoundedDict[tuple[str, str], float]
 
 async def admit(req: PageRequest, address: Address | None, rate_limiter: RateLimiter, watchers: Watchers) -> None:
     """Authorizes and fills in ``req``. Raises ``NotFound``, ``AccessRefused``, ``ReadRefused``, ``Busy``, ``Problem``."""
-    access, scope = req.service.access, req.request.scope
+    access = req.service.access
+    scope = req.request.scope
     if req.request.method == "POST":
         _check_origin(req)
     if address is not None and address.answer is not cluster.show:
@@ -66,7 +67,8 @@ def _is_repeat_visit(req: PageRequest, watchers: Watchers) -> bool:
     """Whether the viewer is an operator whose visit to the cluster page was logged recently."""
     if not req.by.operator:
         return False
-    key, now = (req.who.name, client_address(req.request.scope)), monotonic()
+    key = (req.who.name, client_address(req.request.scope))
+    now = monotonic()
     if key in watchers and now - watchers[key] < WATCHING_S:
         return True
     watchers[key] = now
@@ -75,14 +77,16 @@ def _is_repeat_visit(req: PageRequest, watchers: Watchers) -> bool:
 
 async def _identify(req: PageRequest, address: Address | None) -> None:
     """Identifies the viewer. An invalid session token makes the viewer anonymous. An invalid token in a header is refused."""
-    access, request = req.service.access, req.request
+    access = req.service.access
+    request = req.request
     secret = secret_of(authorizations(request), basic=True) if address and address.for_programs else ""
     by = await access.credential(secret) if secret else access.session(request.cookies.get(COOKIE, ""))
     if address and address.needs is EVERYBODY and not (access.known or by.operator):
         return
     decision = await access.decide(by, Right.FETCH, SELF)
     if decision.answer is Ruling.ALLOWED:
-        req.by, req.who = by, decision.who
+        req.by = by
+        req.who = decision.who
     elif decision.answer is Ruling.UNIDENTIFIED and not secret:
         req.by, req.who, req.stale_cookie = Credential(), ANONYMOUS, by != Credential()
     elif not (address and address.needs is EVERYBODY):
@@ -106,7 +110,8 @@ async def _open(req: PageRequest, right: Right) -> None:
         async with asyncio.timeout(MAJORITY_S):
             register = await req.service.reads.read(name, wanted, client=req.client)
     except (ReadUnavailable, TimeoutError):
-        register, req.old = await req.service.reads.read(name, Consistency.LOCAL), True
+        register = await req.service.reads.read(name, Consistency.LOCAL)
+        req.old = True
     await require_visible(req, name)
     req.found = register
     await access.require(req.by, right, name.key)
@@ -123,7 +128,8 @@ async def require_visible(req: PageRequest, name: RepositoryName) -> None:
 
 def _check_origin(req: PageRequest) -> None:
     """Rejects cross-origin forms. ``SameSite`` is not enough, because it treats all ports of this host as the same site."""
-    public, host = urlsplit(req.config.client_url), req.request.headers.get("host", "")
+    public = urlsplit(req.config.client_url)
+    host = req.request.headers.get("host", "")
     own = [f"{public.scheme}://{public.netloc}", f"{public.scheme}://{host}", f"https://{host}"]
     if req.config.public_url:
         own.append("{0.scheme}://{0.netloc}".format(urlsplit(req.site_url)))

@@ -39,7 +39,8 @@ async def show(req: PageRequest) -> Page:
     if not req.signed_in:
         return _page(req, req.service.status.state(), pause_s=STRANGERS_PAUSE_S)
     activity, trouble = await _activity(req)
-    state, overview = req.service.status.state(), req.service.overview
+    state = req.service.status.state()
+    overview = req.service.overview
     lines = [_own(state), *(_of_peer(peer, peer.node in overview.heard) for peer in state.peers)]
     return _page(
         req,

@@ -76,7 +76,8 @@ async def blame(req: PageRequest) -> Page | Response:
 async def commit(req: PageRequest) -> Page:
     """Shows a commit and the branches that contain it. The page therefore depends on the repository's version."""
     rev = rev_of(req.register, req.parts["rev"])
-    tag_oid, version = tag_object(req.register, rev), req.register.position.version
+    tag_oid = tag_object(req.register, rev)
+    version = req.register.position.version
     return _page(await run_page(req, "commit", rev, tag_oid=tag_oid, version=version, **_diff_options(req)), "log")
 
 
@@ -86,7 +87,8 @@ async def compare(req: PageRequest) -> Page:
 
 
 async def refs(req: PageRequest) -> Page:
-    rev, page = Rev(req.register.head, rev_of(req.register, "HEAD").oid), req.number("page", 1, PAGES_MAX)
+    rev = Rev(req.register.head, rev_of(req.register, "HEAD").oid)
+    page = req.number("page", 1, PAGES_MAX)
     return _page(
         await run_page(req, "refs", rev, version=req.register.position.version, page=page, query=_search_text(req)), "refs"
     )
@@ -104,7 +106,8 @@ def _own_urls(req: PageRequest) -> tuple[str, ...]:
 
 async def run_job(req: PageRequest, job_of: Callable[..., Job[R]], rev: Rev, path: str) -> R:
     """Runs a job for this repository in a worker process. Raises ``Busy``, ``ReadRefused``, ``FetchFailed``."""
-    contents, register = req.service.contents, req.register
+    contents = req.service.contents
+    register = req.register
     folder = await contents.folder(register)
     result = await _unless_gone(req, job_of(str(folder.path), folder.copy, rev.word, rev.oid, path))
     await contents.check(register)

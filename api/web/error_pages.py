@@ -16,28 +16,30 @@ def page(req: PageRequest, error: Exception) -> Page:
     if isinstance(error, NotFound | RepositoryAbsent) or (
         isinstance(error, AccessRefused) and error.decision.answer is Ruling.HIDDEN
     ):
-        req.found, req.old = None, False
+        req.found = None
+        req.old = False
         return req.page("trouble.html", "Not found", status=404, message=NOTHING, sign_in=not req.signed_in, command="")
     if isinstance(error, AccessRefused) and error.decision.answer is Ruling.UNKNOWN:
-        req.found, req.old = None, False
-    what, scope = noted(error, req.request.scope), req.request.scope
-    title, message, command = what.kind.title, what.detail or what.kind.advice, ""
+        req.found = None
+        req.old = False
+    what = noted(error, req.request.scope)
+    scope = req.request.scope
+    title = what.kind.title
+    message = what.detail or what.kind.advice
+    command = ""
     match error:
         case AccessRefused() if error.decision.answer is Ruling.UNKNOWN and not req.service.access.known:
             alone = (
                 f"has had no majority for {number(req.service.contents.alone_s)} s and " if req.service.contents.alone_s else ""
             )
-            message, command = (
-                f"This node {alone}cannot check permissions. Try another node. Operators can run:",
-                "gitquorum open",
-            )
+            message = f"This node {alone}cannot check permissions. Try another node. Operators can run:"
+            command = "gitquorum open"
         case AccessRefused() if not req.signed_in and error.decision.answer is not Ruling.UNKNOWN:
-            title, message = (
-                "Sign in",
-                "Sign in to see this page." if req.from_browser and not req.by.sha256 else refusal(error.decision).detail,
-            )
+            title = "Sign in"
+            message = "Sign in to see this page." if req.from_browser and not req.by.sha256 else refusal(error.decision).detail
         case BeingRepaired():
-            title, message = "Being repaired", "This replica is being repaired. Try another node."
+            title = "Being repaired"
+            message = "This replica is being repaired. Try another node."
         case Busy():
             message = "This node is busy. Try again in a second."
         case _ if what.kind.slug == "internal-error":

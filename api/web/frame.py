@@ -105,7 +105,9 @@ _kept_digest = lru_cache(KEPT_MAX)(_digest)
 
 async def labels_of(req: PageRequest, names: Sequence[RepositoryName]) -> list[list[str]]:
     """Returns every label of each repository. A fork's parent may be hidden from the viewer, so it is not named."""
-    access, forks, labels = req.service.access, await _forks(req, names), []
+    access = req.service.access
+    forks = await _forks(req, names)
+    labels = []
     for name in names:
         record = access.state.repository(name.key)
         applies = {record.visibility: not access.open, "archived": record.archived, "fork": name.key in forks}
@@ -116,7 +118,8 @@ async def labels_of(req: PageRequest, names: Sequence[RepositoryName]) -> list[l
 async def _forks(req: PageRequest, names: Sequence[RepositoryName]) -> set[RepoId]:
     """Only the change that created a repository says whether it is a fork. A fork is placed by its parent's ID, so a list
     reads that change only for the repositories that are not placed by their own."""
-    lists, forks = req.service.access.state.lists, set[RepoId]()
+    lists = req.service.access.state.lists
+    forks = set[RepoId]()
 
     async def read(name: RepositoryName) -> None:
         with suppress(NodeError):

@@ -9,7 +9,8 @@ from node.protocol.model.names import check_token_name
 
 
 async def add(req: PageRequest, fields: Fields) -> None:
-    name, may = check_token_name(fields.get("name", "").strip()), "write" if fields.get("may") == "write" else "read"
+    name = check_token_name(fields.get("name", "").strip())
+    may = "write" if fields.get("may") == "write" else "read"
     try:
         key = public_key(fields.get("key", ""))
     except ValueError as error:

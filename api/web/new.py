@@ -38,7 +38,8 @@ async def create(req: PageRequest) -> Page | Response:
 
 def owners(req: PageRequest) -> list[str]:
     """Returns the owners under which the viewer may create repositories. Cluster admins may also use any other owner."""
-    state, me = req.service.access.state, req.who.holder
+    state = req.service.access.state
+    me = req.who.holder
     own = (me, *state.groups_of(me)) if state.user(me) else ()
     judge = req.service.access.judge
     return [name for name in own if judge(req.by, Right.ADMIN, Creation(OwnerId(name))).answer is Ruling.ALLOWED]
@@ -51,7 +52,9 @@ def may_create(req: PageRequest) -> bool:
 def _form(req: PageRequest, typed: SubmittedForm) -> Page:
     if not may_create(req):
         return req.page("new_refused.html", "New repository", status=403)
-    own, anywhere, key = owners(req), req.may(Right.ADMIN, CLUSTER), typed.fields.get("key", "")
+    own = owners(req)
+    anywhere = req.may(Right.ADMIN, CLUSTER)
+    key = typed.fields.get("key", "")
     kinds = (req.service.access.state.names(Term.KIND, kind) for kind in ("user", "group") if anywhere)
     others = [name for name in islice(merge(*kinds), forms.ROWS_MAX) if name not in own]
     return req.page(
@@ -69,7 +72,8 @@ def _form(req: PageRequest, typed: SubmittedForm) -> Page:
 
 async def _create(req: PageRequest, fields: dict[str, str]) -> RepositoryName:
     """Creates the repository, or raises ``NotDone``. Deletes the idempotency key from ``fields`` if a retry needs a new key."""
-    key, about = fields.get("key", ""), forms.about_in(fields)
+    key = fields.get("key", "")
+    about = forms.about_in(fields)
     if not _KEY.fullmatch(key):
         raise NotDone("Not done: the form data was incomplete. Submit the form again.")
     with forms.refusals(req, "branch"):

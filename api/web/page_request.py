@@ -169,7 +169,8 @@ class PageRequest:
     @property
     def clone_urls(self) -> dict[str, str]:
         """The base URLs for cloning, by the name of their protocol. SSH needs an account, so guests get only HTTP."""
-        http, ssh = self.site_url if self.config.public_url else self.config.client_url, self.config.ssh_url
+        http = self.site_url if self.config.public_url else self.config.client_url
+        ssh = self.config.ssh_url
         return {http.partition(":")[0].upper(): http, **({"SSH": ssh} if ssh and self.signed_in else {})}
 
     def may(self, right: Right, on: Name) -> bool:

@@ -24,7 +24,8 @@ from node.service.cluster.overview import Push
 from node.service.read.reads import Consistency
 from node.workers.links import Links
 
-CHANGES_SHOWN, SEARCHED_MAX = 30, 1000
+CHANGES_SHOWN = 30
+SEARCHED_MAX = 1000
 ROWS_MAX = 136
 """No more changes are listed after this many rows. A change is never split, and may add up to 64 rows, one per push."""
 REFS_SHOWN = 100
@@ -32,14 +33,17 @@ REFS_SHOWN = 100
 
 async def of_repository(req: PageRequest) -> Page:
     """Lists a repository's pushes. The query parameter ``until`` is the newest version to show."""
-    register, admin = req.register, req.may(Right.ADMIN, CLUSTER)
-    newest, floor = register.position.version, 0 if admin else register.deleted_at_version
+    register = req.register
+    admin = req.may(Right.ADMIN, CLUSTER)
+    newest = register.position.version
+    floor = 0 if admin else register.deleted_at_version
     until = req.number("until", 0, newest) or newest
     pushes: list[Push] = []
     older = 0
     for entry in reversed(await _listed(req, until, admin)):
         if len(pushes) < ROWS_MAX:
-            change, older = entry.change, entry.change.base.version
+            change = entry.change
+            older = entry.change.base.version
             if change.kind is not ChangeKind.UPLOAD:
                 pushes += (Push.of(str(req.name), change, request) for request in reversed(change.requests))
             elif not pushes or pushes[-1].kind is not ChangeKind.UPLOAD:  # consecutive uploads share one row
@@ -88,7 +92,8 @@ async def _entries(req: PageRequest, until: int, admin: bool) -> Sequence[Histor
     since = max(0, until - CHANGES_SHOWN)
     entries: Sequence[HistoryEntry] = ()
     while since < until and (found := await req.service.inspector.history(req.name, since, until - since, earlier=admin)):
-        entries, since = [each for each in found if each.change.base.version < until], found[-1].change.base.version + 1
+        entries = [each for each in found if each.change.base.version < until]
+        since = found[-1].change.base.version + 1
     return entries
 
 
@@ -98,7 +103,8 @@ async def one(req: PageRequest) -> Page:
         txn = check_txn_id(req.parts["txn"])
     except BadIdentifier:
         raise NotFound from None
-    base, admin = _base(req), req.may(Right.ADMIN, CLUSTER)
+    base = _base(req)
+    admin = req.may(Right.ADMIN, CLUSTER)
     record = await find(req.service, req.by, txn, base, admin=admin)
     if record is None:
         raise NotFound

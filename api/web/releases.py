@@ -27,7 +27,8 @@ async def visible_releases(req: PageRequest) -> list[Release]:
 
 
 async def index(req: PageRequest) -> Page:
-    releases, page = await visible_releases(req), req.number("page", 1, PAGES_MAX)
+    releases = await visible_releases(req)
+    page = req.number("page", 1, PAGES_MAX)
     shown = releases[(page - 1) * SHOWN : page * SHOWN]
     return await _page(req, "Releases", shown, latest_of(releases), page=page, more=len(releases) > page * SHOWN)
 
@@ -70,7 +71,8 @@ async def _page(req: PageRequest, title: str, shown: list[Release], latest: Rele
 
 async def _rendered_notes(req: PageRequest, releases: list[Release]) -> dict[int, Markup]:
     """Renders notes within the page's limits on time and size, the shortest first. The page shows the others as plain text."""
-    notes, left_bytes = {}, RESULT_BYTES_MAX
+    notes = {}
+    left_bytes = RESULT_BYTES_MAX
     with suppress(Busy):
         for release in sorted((each for each in releases if each.body), key=lambda each: len(each.body or "")):
             rev = rev_of(req.register, release.target if release.draft else f"refs/tags/{release.tag}")

@@ -33,15 +33,18 @@ SEARCHED_MAX = 20_000
 async def index(req: PageRequest) -> Page | Response:
     """Lists the repositories of one owner or all owners, filtered by ``q``. If ``q`` is a push's ID, redirects to that push."""
     owner = req.service.access.state.present_owner(asked := req.parts.get("owner", "").lower())
-    wanted, page = req.query("q").strip(), req.number("page", 1, PAGES_MAX)
+    wanted = req.query("q").strip()
+    page = req.number("page", 1, PAGES_MAX)
     if looks_like_txn(wanted):
         return RedirectResponse(f"{req.root}/-/push/{wanted}", 303)
     if len(wanted) > LENGTH_MAX:
         raise problem("invalid-request", f"A search can have at most {LENGTH_MAX} characters. Use fewer words.")
-    search, after = Search.parse(wanted), req.query("after") or req.query("described_after")
+    search = Search.parse(wanted)
+    after = req.query("after") or req.query("described_after")
     found, has_older = await _readable(req, _test(req, owner, search), RECENT_MAX + 1 if after else page * SHOWN + 1)
     shown = [] if after else found[(page - 1) * SHOWN : page * SHOWN]
-    more, following = not after and len(found) > page * SHOWN, dict[str, str]()
+    more = not after and len(found) > page * SHOWN
+    following = dict[str, str]()
     if has_older or after:
         older, following = await _older(req, owner, search, {each.repository for each in found})
         shown += older
@@ -79,7 +82,8 @@ async def _readable(req: PageRequest, fits: Callable[[str], bool], count: int) -
 
     Pages are numbered, because a cursor would reveal activity in hidden repositories. Permission is checked before ``fits`` is
     called, because the running time of ``fits`` could reveal their names."""
-    found, examined = list[Changed](), 0
+    found = list[Changed]()
+    examined = 0
     async with aclosing(req.service.contents.latest()) as rows:
         async for row in rows:
             if (examined := examined + 1) > RECENT_MAX:
@@ -99,7 +103,9 @@ async def _older(
     The first pass finds the repositories that match without their names. Only the second has to read all names."""
     reach = await req.service.directory.reach(req.service.access.state, req.who)
     described = search if search.keys else replace(search, fields=FIELDS - {"name"})
-    fits, is_described, rows = _test(req, owner, search), _test(req, owner, described), list[Changed]()
+    fits = _test(req, owner, search)
+    is_described = _test(req, owner, described)
+    rows = list[Changed]()
     if described.keys and not req.query("after"):
         narrowed = described.narrowed(req.service.access.state, reach)
         rows, last = await _by_name(req, owner, narrowed, is_described, req.query("described_after"), recent)
@@ -120,8 +126,11 @@ async def _by_name(
 ) -> tuple[list[Changed], str]:
     """Returns the next matches that the viewer may read, except those in ``recent``. If more names remain, also returns the
     last name that was searched. That name never belongs to a hidden repository."""
-    access, directory = req.service.access, req.service.directory
-    ids, searched, has_more = list[RepoId](), 0, False
+    access = req.service.access
+    directory = req.service.directory
+    ids = list[RepoId]()
+    searched = 0
+    has_more = False
     async with aclosing(directory.names(owner and f"{owner}/", reach, after)) as pages:
         async for name, each in (pair async for page in pages for pair in page):
             if right_to_record(access.state, req.who, name) < Right.FETCH:
@@ -130,5 +139,6 @@ async def _by_name(
             if has_more := searched == SEARCHED_MAX or (matches and len(ids) == SHOWN):
                 break
             ids += [each] * matches
-            after, searched = name, searched + 1
+            after = name
+            searched = searched + 1
     return [Changed(0, each.repository, each.name, 0) for each in await directory.located(ids)], after if has_more else ""

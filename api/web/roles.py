@@ -13,7 +13,9 @@ from node.protocol.model.names import check_owner
 
 async def _change(req: PageRequest, fields: Fields) -> Response | None:
     """Changes a role. Even a demotion needs the token again, because another admin may just have withdrawn the old role."""
-    record, name, role = forms.record_of(req), check_owner(fields.get("name", "").strip().lower()), None
+    record = forms.record_of(req)
+    name = check_owner(fields.get("name", "").strip().lower())
+    role = None
     part, scope = ("grants", record) if req.found else ("members", f"the group {record} and all its repositories")
     if fields["do"] == "withdraw":
         forms.confirm(req, fields, f"Remove {name} from {record}", f"{name} keeps any access from other groups and grants.")

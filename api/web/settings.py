@@ -36,10 +36,12 @@ _READERS = {
 
 async def show(req: PageRequest, typed: SubmittedForm = UNSENT) -> Page:
     """Shows the settings, with the same hooks that REST lists for the repository."""
-    access, key = req.service.access, req.name.key
+    access = req.service.access
+    key = req.name.key
     hooks = await req.service.hooks.states(req.by, forms.record_of(req))  # this asks a majority for the newest records
     await access.require(req.by, Right.ADMIN, key)
-    state, refs = access.state, req.register.refs
+    state = access.state
+    refs = req.register.refs
     holders = _holders(state, key, access.now, paging.start_of(req, "permissions"))
     permissions = await asyncio.to_thread(paging.listed, req, "permissions", holders)
     branches = sorted(islice((ref.removeprefix(HEADS) for ref in refs if ref.startswith(HEADS)), ROWS_MAX + 1))
@@ -99,7 +101,8 @@ async def _set_topics(req: PageRequest, fields: Fields) -> None:
 
 
 async def _set_head(req: PageRequest, fields: Fields) -> None:
-    head, old = forms.branch_in(fields), req.register.head
+    head = forms.branch_in(fields)
+    old = req.register.head
     if head == old and not req.old:
         return
     message = f"The rule for the default branch then no longer protects {old.removeprefix(HEADS)}."
@@ -115,7 +118,8 @@ def _following_wiki(req: PageRequest) -> str:
 
 
 async def _rename(req: PageRequest, fields: Fields) -> None:
-    old, new = req.name, RepositoryName.new(fields.get("name", "").strip())
+    old = req.name
+    new = RepositoryName.new(fields.get("name", "").strip())
     if str(old) == str(new) and not req.old:
         return
     message = "The old name keeps working until it is used again."

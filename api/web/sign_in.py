@@ -18,7 +18,8 @@ from node.access.rules import Credential
 from node.config import Issuer
 from node.service.access.code_flow import Attempt, SignInRefused, SignInUnavailable
 
-COOKIE, ATTEMPT_COOKIE = "gitquorum", "gitquorum-sign-in"
+COOKIE = "gitquorum"
+ATTEMPT_COOKIE = "gitquorum-sign-in"
 BACK_LENGTH_MAX = 600
 """A sign-in through an issuer stores the return URL in a cookie. A URL above this length is dropped, as it might not fit."""
 
@@ -34,7 +35,8 @@ async def ask(req: PageRequest) -> Page | Response:
 
 async def begin(req: PageRequest) -> Page | Response:
     form = await req.form()
-    back, secret = _own(form.get("next", "")), form.get("token", "").strip()
+    back = _own(form.get("next", ""))
+    secret = form.get("token", "").strip()
     if not secret:
         return _form(req, back, 422, problem="Paste your token.")
     try:
@@ -50,7 +52,9 @@ async def end(req: PageRequest) -> Response:
 
 async def go_to_issuer(req: PageRequest) -> Page | Response:
     """Redirects to the issuer. Pages reach this route by a link, because their CSP blocks forms that lead to another site."""
-    issuer, back, confirms = _issuer(req), _own(req.query("next")), req.query("confirm") and "confirm"
+    issuer = _issuer(req)
+    back = _own(req.query("next"))
+    confirms = req.query("confirm") and "confirm"
     callback = f"{req.issuer_site_url}/-/sign-in/{issuer.name}/callback"
     try:
         attempt, url = await req.service.sign_ins.start(issuer, callback, again=bool(confirms))
@@ -63,7 +67,8 @@ async def go_to_issuer(req: PageRequest) -> Page | Response:
 
 
 async def return_from_issuer(req: PageRequest) -> Page | Response:
-    access, issuer = req.service.access, _issuer(req)
+    access = req.service.access
+    issuer = _issuer(req)
     words = access.unseal(sessions.ATTEMPT, req.request.cookies.get(ATTEMPT_COOKIE, ""))
     if words is None:
         reason = "this sign-in has expired, or was not started in this browser: sign in again"

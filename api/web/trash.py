@@ -31,7 +31,8 @@ async def undelete(req: PageRequest) -> Page | Response:
 
 async def _undelete(req: PageRequest, fields: Fields) -> Response:
     """Undeletes a repository. The user must re-enter the sign-in token, because the repository's access rights return too."""
-    repository, name = check_repo_id(fields.get("id", "")), RepositoryName.new(fields.get("name", "").strip())
+    repository = check_repo_id(fields.get("id", ""))
+    name = RepositoryName.new(fields.get("name", "").strip())
     message = "Its settings are restored too. Grants, tokens, deploy keys and CI jobs are restored only for the same owner."
     forms.confirm(req, fields, f"Undelete {name}", message, opens=True)
     try:

@@ -18,7 +18,9 @@ CURVES = {"idle": idle.CURVE, "refs": refs.CURVE}
 
 
 def main() -> None:
-    options, began, points = _options(), time.monotonic(), {}
+    options = _options()
+    began = time.monotonic()
+    points = {}
     curve = CURVES[options.curve]
     sizes = options.sizes or curve.sizes
     with lab() as cluster:  # removing the cluster may take minutes, so the result is printed first

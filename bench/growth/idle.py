@@ -26,7 +26,8 @@ QUIET_S, QUIET_SHARE = 6.0, 0.1
 
 def measure(cluster: Lab, sizes: Sequence[int]) -> Iterator[Point]:
     configs = [Config.from_file(node.config) for node in cluster.nodes]
-    idlers, made = Idlers(configs[0].voters), 0
+    idlers = Idlers(configs[0].voters)
+    made = 0
     seed(cluster)
     for size in sizes:
         processes.stop(cluster.nodes, TIMEOUT_S)
@@ -41,7 +42,8 @@ def measure(cluster: Lab, sizes: Sequence[int]) -> Iterator[Point]:
         _wait_quiet([process_of(cluster, number) for number in (1, 2, 3)])
         processes.stop(cluster.nodes[:1], TIMEOUT_S)
         journal_kb = sum(file.stat().st_size for file in (configs[0].data_dir / ".journal").iterdir()) / 1000 / size
-        start_s, process = ready_s(cluster), process_of(cluster, 1)
+        start_s = ready_s(cluster)
+        process = process_of(cluster, 1)
         _wait_quiet([process])
         memory_mb = process.memory_info().rss / 1e6
         assert cluster.local(1, f"/repos/{name_of(size - 1)}").get("version") == 2, "node-1 lacks the last repository"

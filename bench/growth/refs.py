@@ -23,7 +23,8 @@ REST_S = 3.0
 
 
 def measure(cluster: Lab, sizes: Sequence[int]) -> Iterator[Point]:
-    repository, made = cluster.create("bench/refs"), 0
+    repository = cluster.create("bench/refs")
+    made = 0
     with closing(cluster.client(1, repository)) as client:
         tip = Lane([client], "main").once().new
     for size in sizes:

@@ -50,7 +50,10 @@ BACKEND_WORKERS = 64
 
 def main() -> int:
     options = _options()
-    pushes, rounds, few, only = options.pushes, options.rounds, options.few, options.only
+    pushes = options.pushes
+    rounds = options.rounds
+    few = options.few
+    only = options.only
     needs = {"push": pushes, "ssh": few, "protected": few, "pushers": rounds * PUSHES_EACH, "lone": 1 + few + pushes}
     needs |= dict.fromkeys(("shallow", "farm", "blobless"), rounds)
     fleets: dict[int, dict[str, dict[str, float]]] = {}
@@ -58,7 +61,8 @@ def main() -> int:
     with ExitStack() as stack:
         folder = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="gitquorum-bench-")))
         history = History(folder, options.repository, sum(needs.get(part, 0) for part in only))
-        key, syncs = new_key(folder / "id"), SyncLog(folder) if "lone" in only else None
+        key = new_key(folder / "id")
+        syncs = SyncLog(folder) if "lone" in only else None
         _progress("starting the servers")
         columns = _start(stack, folder, key, syncs.environment if syncs else {}, options)
         secure = _start_sites(stack, folder, key, options) if set(only) & set(PRODUCTION) else {}
@@ -163,7 +167,8 @@ def _options() -> argparse.Namespace:
     parser = argparse.ArgumentParser(
         prog="python -m bench.real", description=__doc__, epilog=LEGEND, formatter_class=argparse.RawDescriptionHelpFormatter
     )
-    columns, here = (PASSWORD, GITEA, ONE_NODE, IN_TURN), Path(__file__).parents[2]
+    columns = (PASSWORD, GITEA, ONE_NODE, IN_TURN)
+    here = Path(__file__).parents[2]
     installed = shutil.which("gitea") or shutil.which("gitea", path=Path(sys.prefix, "gitea", "bin"))
     parser.add_argument("--repository", type=Path, default=here, help="a folder or a bundle (this checkout)")
     parser.add_argument(

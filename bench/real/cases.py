@@ -20,15 +20,23 @@ from tests.support.cluster.lab import peak_mib, spread
 
 BLOCK = 10
 """How many commits one server receives before it is the next server's turn."""
-PUSHERS, PUSHES_EACH = 16, 3
+PUSHERS = 16
+PUSHES_EACH = 3
 FLEET_COMMITS = 5
 CLONERS = 16
-DEPTH_1, NO_BLOBS = "--depth=1", "--filter=blob:none"
+DEPTH_1 = "--depth=1"
+NO_BLOBS = "--filter=blob:none"
 
-FIRST_PUSH, FIRST_CLONE = "first push", "first clone"
-PUSH, FETCH, SSH, PROTECTED = "push of the next commit", "fetch after a push", "push over SSH", "push to a protected branch"
-CROWD, SHALLOW = f"{PUSHERS} pushers, a branch each", "clone --depth 1"
-FARM, BLOBLESS = f"{CLONERS} clones of depth 1", f"{CLONERS} clones without blobs"
+FIRST_PUSH = "first push"
+FIRST_CLONE = "first clone"
+PUSH = "push of the next commit"
+FETCH = "fetch after a push"
+SSH = "push over SSH"
+PROTECTED = "push to a protected branch"
+CROWD = f"{PUSHERS} pushers, a branch each"
+SHALLOW = "clone --depth 1"
+FARM = f"{CLONERS} clones of depth 1"
+BLOBLESS = f"{CLONERS} clones without blobs"
 OWN = "pushers, a repository each"
 CREATE = "create a repository"
 IN_BLOCKS = (PUSH, FETCH, SSH, PROTECTED, CREATE)
@@ -50,7 +58,8 @@ class Cases:
 
     def first(self, suffix: str = "") -> None:
         """Times the first push and clone: the history and its tags, without the commits that the other rows need."""
-        push_row, clone_row = FIRST_PUSH + suffix, FIRST_CLONE + suffix
+        push_row = FIRST_PUSH + suffix
+        clone_row = FIRST_CLONE + suffix
         for column, server in self._in_turn():
             self.meter.time(push_row, column, partial(self._push, next(server.url), self._history.base, "--follow-tags"))
             self.meter.settle(push_row, column)
@@ -134,8 +143,10 @@ class Cases:
 
         Each server has all its rounds in a row, and this checkout is the last. Nodes defer some of their writes, which
         would otherwise slow down the next server."""
-        history, row = self._history, f"{clients} {OWN}"
-        files, folders = history.text_files(self._main), [history.borrower() for _ in range(clients)]
+        history = self._history
+        row = f"{clients} {OWN}"
+        files = history.text_files(self._main)
+        folders = [history.borrower() for _ in range(clients)]
         for number, folder in enumerate(folders):
             history.output(folder, "fast-import", "--quiet", given=edits(files, "", f"own/{number}", PUSHES_EACH + 1))
 
@@ -155,7 +166,9 @@ class Cases:
 
     def fleet(self, clients: int, columns: Sequence[str]) -> dict[str, dict[str, float]]:
         """Each client clones shallowly, then pushes its commits one by one to a new branch. Returns extra figures by column."""
-        history, row, found = self._history, f"fleet of {clients}", {}
+        history = self._history
+        row = f"fleet of {clients}"
+        found = {}
         files = history.text_files(self._main)
         streams = [edits(files, "refs/heads/main", f"{clients}/{number}", FLEET_COMMITS) for number in range(clients)]
 

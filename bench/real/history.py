@@ -22,7 +22,8 @@ class History:
 
     def __init__(self, folder: Path, repository: Path, commits: int, authority: Path | None = None) -> None:
         """The clients use the key ``id`` in ``folder``, and trust the certificate ``authority``."""
-        self.folder, self.source = folder, Path(tempfile.mkdtemp(dir=folder))
+        self.folder = folder
+        self.source = Path(tempfile.mkdtemp(dir=folder))
         ssh = f"{ssh_command(folder)} -o StrictHostKeyChecking=accept-new"
         self._environment = git_environment(folder) | {"GIT_SSH_COMMAND": ssh}
         self._environment |= {"GIT_SSL_CAINFO": str(authority)} if authority else {}
@@ -56,7 +57,8 @@ class History:
 
     def tagged(self, tags: int) -> Path:
         """Returns a packed repository with ``base`` as its main branch, and this many tags on the commits of that branch."""
-        made, commits = self.new_folder(), self.output(self.source, "rev-list", self.base).decode().split()
+        made = self.new_folder()
+        commits = self.output(self.source, "rev-list", self.base).decode().split()
         self.git(made, "init", "--quiet", "--bare", "--initial-branch=main")
         self.git(self.source, "push", "--quiet", str(made), f"{self.base}:refs/heads/main")
         lines = (f"{commit} refs/tags/build-{number:07}\n" for number, commit in zip(range(tags), cycle(commits)))
@@ -84,7 +86,9 @@ class History:
 def edits(files: dict[bytes, bytes], parent: str, seed: str, commits: int) -> bytes:
     """Builds ``git fast-import`` input with commits on the branch ``work``, each of which adds a line to 1 to 10 files.
     An empty ``parent`` starts a new history."""
-    random, files, stream = Random(seed), dict(files), []
+    random = Random(seed)
+    files = dict(files)
+    stream = []
     for number in range(commits):
         stream.append(b"commit refs/heads/work\ncommitter bench <bench@example.org> 1700000000 +0000\ndata 5\nWork\n")
         stream += [] if number or not parent else [f"from {parent}\n".encode()]

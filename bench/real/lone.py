@@ -36,7 +36,9 @@ class Usage:
 
 class LonePushes:
     def __init__(self, history: History, syncs: SyncLog, linger_s: float) -> None:
-        self._history, self._syncs, self._linger_s = history, syncs, linger_s
+        self._history = history
+        self._syncs = syncs
+        self._linger_s = linger_s
 
     def measure(self, groups: Iterable[Mapping[str, Server]], idle_since: float, apart: int, back_to_back: int) -> Costs:
         """Measures one group of columns after another. No two columns of a group may share their nodes."""

@@ -67,7 +67,9 @@ class Meter:
 
     @contextmanager
     def _counting(self, cell: Cell) -> Iterator[Cell]:
-        began, machine_s, clients_s = time.monotonic(), _machine_s(), _clients_s()
+        began = time.monotonic()
+        machine_s = _machine_s()
+        clients_s = _clients_s()
         yield cell
         clients_s = _clients_s() - clients_s
         cell.client_cpu_s += clients_s
@@ -88,7 +90,8 @@ def _machine_s() -> float:
 
 def tree_s(pid: int) -> float:
     """Returns the CPU time of a process and its descendants, running or ended."""
-    root, seconds = psutil.Process(pid), 0.0
+    root = psutil.Process(pid)
+    seconds = 0.0
     for process in (root, *root.children(recursive=True)):
         with suppress(psutil.NoSuchProcess):
             seconds += sum(process.cpu_times()[:4])

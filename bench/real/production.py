@@ -18,13 +18,16 @@ from node.command.cluster.selfcheck import git_environment
 from node.command.local.authority import CA
 from tests.support.cluster.stock_git import run
 
-TLS, SSHD = "TLS", "sshd"
+TLS = "TLS"
+SSHD = "sshd"
 MIB = 1024 * 1024
 
 
 class Production:
     def __init__(self, folder: Path, repository: Path, sites: Mapping[str, Site], meter: Meter) -> None:
-        self._folder, self._sites, self._meter = folder, sites, meter
+        self._folder = folder
+        self._sites = sites
+        self._meter = meter
         self._history = partial(History, folder, repository, authority=folder / CA)
 
     def small(self, transport: str, pushes: int) -> None:
@@ -64,7 +67,8 @@ class Production:
 
 def _new_file(path: Path, size_mib: int) -> LargeFile:
     """Syncs the file, so that the kernel does not write it during a measurement."""
-    block, digest = random.randbytes(MIB), hashlib.sha256()
+    block = random.randbytes(MIB)
+    digest = hashlib.sha256()
     with path.open("wb") as file:
         for _ in range(size_mib):
             file.write(block)

@@ -28,7 +28,8 @@ def ratio(own: Sequence[float], other: Sequence[float]) -> float:
 
 def compare(own: Sequence[float], other: Sequence[float], rounds_per_turn: int) -> Comparison:
     """Returns the ratio with its interval. The rounds of one turn are not independent, so whole turns are resampled."""
-    paired, random = _paired(own, other), Random(0)
+    paired = _paired(own, other)
+    random = Random(0)
     turns = [paired[first : first + rounds_per_turn] for first in range(0, len(paired), rounds_per_turn)]
     if len(turns) < TURNS_MIN:
         return Comparison(median(paired), None)

@@ -8,7 +8,11 @@ from bench.real.lone import Costs
 from bench.real.meter import Cell
 from bench.real.ratios import TURNS_MIN, Comparison, compare, ratio
 
-PLAIN, PASSWORD, GITEA, ONE_NODE, IN_TURN = "http-backend", "password", "gitea", "one-node", "in-turn"
+PLAIN = "http-backend"
+PASSWORD = "password"
+GITEA = "gitea"
+ONE_NODE = "one-node"
+IN_TURN = "in-turn"
 
 LEGEND = f"""{PLAIN}: git http-backend without a password; {PASSWORD}: with one; {ONE_NODE}, {IN_TURN}: gitquorum, through
 one node or all three; before:…, before-2:…: the same, from other checkouts. In the SSH row, {PLAIN} and {PASSWORD}

@@ -21,7 +21,8 @@ from tests.support.cluster.lab import Lab, lab
 from tests.support.cluster.stock_git import git
 from tests.support.waiting import wait
 
-FAR_ROUND_TRIP_S, FAR_BITS_PER_S = 0.08, 100_000_000
+FAR_ROUND_TRIP_S = 0.08
+FAR_BITS_PER_S = 100_000_000
 
 
 def _unsupported(*_: object) -> NoReturn:
@@ -88,7 +89,8 @@ def cluster(broker: str, public_key: str, environment: Mapping[str, str], *, far
             made = stack.enter_context(lab(broker, access="tokens"))
             if far:
                 stack.enter_context(apart(made, FAR_BITS_PER_S)).round_trip_s = FAR_ROUND_TRIP_S
-        url, record = made.node(1).url, {"kind": "user", "keys": {"desk": {"key": public_key}}}
+        url = made.node(1).url
+        record = {"kind": "user", "keys": {"desk": {"key": public_key}}}
         assert request(url, "PATCH", "/access", body={"bench": record}).ok
         token = request(url, "POST", "/tokens", body={"for": "bench", "name": "bench", "may": "all"}).body["token"]
         wait(lambda: all(made.local(number, "/health").get("ssh") == "open" for number in (1, 2, 3)), 60, "SSH is open")
@@ -96,7 +98,9 @@ def cluster(broker: str, public_key: str, environment: Mapping[str, str], *, far
 
 
 def _of_cluster(made: Lab, token: str, count: int) -> Server:
-    name, nodes, headers = f"bench/through-{count}", made.nodes[:count], {"Authorization": f"Bearer {token}"}
+    name = f"bench/through-{count}"
+    nodes = made.nodes[:count]
+    headers = {"Authorization": f"Bearer {token}"}
 
     urls = cycle(node.url for node in nodes)
 

@@ -93,7 +93,9 @@ def bare(folder: Path, workers: int, public_key: str) -> Iterator[BareSite]:
 
 class ClusterSite:
     def __init__(self, cluster: "_Cluster", token: str, used: int) -> None:
-        self._cluster, self._token, self._nodes = cluster, token, cluster.nodes[:used]
+        self._cluster = cluster
+        self._token = token
+        self._nodes = cluster.nodes[:used]
         self._urls = cycle(node.url for node in self._nodes)
         self.pids = [process.pid for node in cluster.nodes if (process := processes.running(node))]
 
@@ -139,7 +141,8 @@ class _Cluster:
     """The folders that ``gitquorum init --url`` makes, and their nodes."""
 
     def __init__(self, folder: Path, environment: Mapping[str, str]) -> None:
-        self._authority, self._parent = folder, Path(tempfile.mkdtemp(dir=folder))
+        self._authority = folder
+        self._parent = Path(tempfile.mkdtemp(dir=folder))
         self._environment = {**os.environ, **environment}
         self.https = urllib3.PoolManager(ca_certs=str(folder / authority.CA), timeout=60, retries=False)
         first = free_port_range(NODES)

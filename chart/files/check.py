@@ -23,7 +23,8 @@ def problem_at(url: str) -> str:
 
 
 def main(urls: list[str]) -> int:
-    give_up_at, failed = time.monotonic() + PATIENCE_S, False
+    give_up_at = time.monotonic() + PATIENCE_S
+    failed = False
     for url in urls:
         while (problem := problem_at(url)) and time.monotonic() < give_up_at:
             time.sleep(PAUSE_S)

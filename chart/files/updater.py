@@ -43,7 +43,8 @@ def next_to_restart(pods: Sequence[Pod]) -> Pod | None:
 
 class Updater:
     def __init__(self, release: str, checksum: str) -> None:
-        self._release, self._checksum = release, checksum
+        self._release = release
+        self._checksum = checksum
         self._namespace = (ACCOUNT / "namespace").read_text().strip()
         self._seen: list[Pod] = []
         self._changed_at = time.monotonic()
@@ -51,7 +52,9 @@ class Updater:
     def step(self) -> str:
         """Evicts at most one pod, and returns a line for the log."""
         group = self._call("GET", f"/apis/apps/v1/namespaces/{self._namespace}/statefulsets/{self._release}")
-        metadata, spec, status = group["metadata"], group["spec"], group["status"]
+        metadata = group["metadata"]
+        spec = group["spec"]
+        status = group["status"]
         if metadata["annotations"].get("checksum/values") != self._checksum:
             return "waiting for Helm to change the StatefulSet"
         if status.get("observedGeneration") != metadata["generation"]:
@@ -78,7 +81,8 @@ class Updater:
         listed = self._call("GET", f"/api/v1/namespaces/{self._namespace}/pods?labelSelector={selector}")["items"]
         pods = {name: Pod(name, "", False, False) for name in (f"{self._release}-{number}" for number in range(count))}
         for each in listed:
-            metadata, conditions = each["metadata"], each["status"].get("conditions", ())
+            metadata = each["metadata"]
+            conditions = each["status"].get("conditions", ())
             if metadata["name"] in pods and "deletionTimestamp" not in metadata:
                 outdated = metadata["labels"]["controller-revision-hash"] != revision
                 ready = any((condition["type"], condition["status"]) == ("Ready", "True") for condition in conditions)
@@ -87,7 +91,8 @@ class Updater:
 
     def _call(self, method: str, path: str, body: dict[str, Any] | None = None) -> Any:
         """Reads the token every time, because Kubernetes renews it."""
-        host, port = os.environ["KUBERNETES_SERVICE_HOST"], int(os.environ["KUBERNETES_SERVICE_PORT"])
+        host = os.environ["KUBERNETES_SERVICE_HOST"]
+        port = int(os.environ["KUBERNETES_SERVICE_PORT"])
         tls = ssl.create_default_context(cafile=ACCOUNT / "ca.crt")
         tls.verify_flags &= ~ssl.VERIFY_X509_STRICT  # Python 3.13 sets it, and older clusters' certificates do not comply
         headers = {"Authorization": f"Bearer {(ACCOUNT / 'token').read_text().strip()}", "Content-Type": "application/json"}
@@ -105,7 +110,8 @@ class Updater:
 
 def main() -> None:
     signal.signal(signal.SIGTERM, lambda *_: sys.exit())  # process 1 ignores a signal that has no handler
-    updater, last = Updater(os.environ["RELEASE"], os.environ["CHECKSUM"]), ""
+    updater = Updater(os.environ["RELEASE"], os.environ["CHECKSUM"])
+    last = ""
     while True:
         try:
             line = updater.step()

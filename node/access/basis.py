@@ -37,7 +37,8 @@ def basis_of(patch: Json, read: Callable[[str], Json | None]) -> str:
 
 def present_basis(access: AccessState, patch: Json) -> str:
     def read(name: str) -> Json | None:
-        record, tokens = access.record(name), patch[name].get("tokens")
+        record = access.record(name)
+        tokens = patch[name].get("tokens")
         if record is None:
             return None
         return as_json(parts.excerpt(record, {"tokens": tokens if isinstance(tokens, dict) else ()}), hashes=False)

@@ -113,7 +113,8 @@ def edited(access: AccessState, patch: Mapping[str, object]) -> Changed:
         if size > max(CHANGED_BYTES_MAX, RECORD_BYTES_MAX) or len(patch) > CHANGED_MAX:
             most = f"{CHANGED_MAX} records with {CHANGED_BYTES_MAX} bytes in all"
             raise RecordRefused(f"the change is too large: change at most {most} at a time")
-        before, unreadable = access.records.get(name), tag_of(name) in access.unreadable
+        before = access.records.get(name)
+        unreadable = tag_of(name) in access.unreadable
         after: Record | None
         if wish is None and isinstance(before, Removed) and before.renamed_to:
             raise RecordRefused(before.refusal(name))

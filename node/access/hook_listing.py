@@ -66,7 +66,8 @@ def page(access: AccessState, who: Who, after: str, limit: int) -> tuple[list[Na
         ]
         if number == GRANTS_MAX or (found and len(found) + len(hooks) > limit):
             return found, after
-        found, after = [*found, *hooks], repository
+        found = [*found, *hooks]
+        after = repository
     return found, None
 
 

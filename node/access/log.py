@@ -69,7 +69,8 @@ class Selection(NamedTuple):
     @classmethod
     def of(cls, lists: Lists, owners: Sequence[str], name: str, aliases: Callable[[set[str]], Iterable[str]]) -> Self:
         """``owners`` are all names of the owner in ``name``, and ``aliases`` returns the other names of some IDs."""
-        names, ids = {f"{owner}/{name.partition('/')[2]}" for owner in owners}, set[str]()
+        names = {f"{owner}/{name.partition('/')[2]}" for owner in owners}
+        ids = set[str]()
         for repository in map(str, map(lists.id_of, names)):
             while repository and repository not in ids:
                 ids.add(repository)
@@ -93,13 +94,15 @@ def blobs_of(change: Change) -> set[Oid]:
 
 def changes_of(change: Change, blobs: Mapping[Oid, bytes]) -> Iterator[RecordChange]:
     for request in change.requests:
-        (old, new), (ids, unknown) = touched_by(request), _repository_ids(request, blobs)
+        old, new = touched_by(request)
+        ids, unknown = _repository_ids(request, blobs)
         for update in (each for each in request.updates if each.old != each.new):  # see ``edit.authority``
             try:
                 name = name_of(update.ref)
             except NameRefused:
                 continue  # this tag is not a record: it is ``KEYS_TAG``, or belongs to a part or to the catalog
-            (before, one), (after, other) = _read(name, update.old, old, blobs), _read(name, update.new, new, blobs)
+            before, one = _read(name, update.old, old, blobs)
+            after, other = _read(name, update.new, new, blobs)
             origin = change.position.version, request.at_ms, request.actor, request.node
             yield RecordChange(*origin, name, before, after, one or other, ids.get(name, unknown))
 
@@ -114,7 +117,8 @@ def _entry_updates(request: Request) -> list[RefUpdate]:
 def _repository_ids(request: Request, blobs: Mapping[Oid, bytes]) -> tuple[dict[str, str], str | None]:
     """Maps the names that repositories had before or after a request to their IDs. Also returns the ``repository_id`` for
     any other name."""
-    ids, unknown = dict[str, str](), None
+    ids = dict[str, str]()
+    unknown = None
     for update in _entry_updates(request):
         for oid in {update.old, update.new} - {ZERO_OID}:
             try:

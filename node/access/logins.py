@@ -56,7 +56,8 @@ def claimed(secret: str) -> Claimed | None:
         parts = jwt.decode_complete(secret, options={"verify_signature": False})
     except (jwt.PyJWTError, ValueError, RecursionError):
         return None
-    header, claims = parts["header"], parts["payload"]
+    header = parts["header"]
+    claims = parts["payload"]
     return Claimed(claims.get("iss"), header.get("kid", ""), str(header.get("alg")), claims)
 
 
@@ -150,7 +151,9 @@ def _begins(claims: Mapping[str, Any]) -> float:
 
 def _out_of_time(claims: Mapping[str, Any], now: Now, any_lifetime: bool) -> str:
     """Returns why the JWT's times are certainly invalid, or an empty string. The comparisons also refuse NaN."""
-    made, ends, begins = claims["iat"], claims["exp"], claims.get("nbf") or 0
+    made = claims["iat"]
+    ends = claims["exp"]
+    begins = claims.get("nbf") or 0
     if not all(type(time) in (int, float) for time in (made, ends, begins)):
         return "has timestamps that are not numbers: sign in again"
     if not _begins(claims) <= now.latest_ms / 1000 + CLOCKS_S:

@@ -46,7 +46,8 @@ def new_token(wish: TokenRequest, sha256: str, old: Token | None, maker: str, no
     if old is not None and not wish.rotate and not old.ended(now):
         raise TokenExists(f"{wish.holder} has a token {wish.name} already: choose another name, or replace the token")
     replaced = old if wish.rotate else None
-    ends, expires_at = None if wish.days is None else now.date() + timedelta(days=wish.days), None
+    ends = None if wish.days is None else now.date() + timedelta(days=wish.days)
+    expires_at = None
     if wish.minutes is not None:
         expires_at = now.replace(microsecond=0) + timedelta(minutes=wish.minutes)
         ends = expires_at.date()
@@ -81,7 +82,8 @@ def with_tokens(
     refused = {}
     for position, patch in enumerate(patches):
         try:
-            changed, accepted = applied({**accepted, **patch}), {**accepted, **patch}
+            changed = applied({**accepted, **patch})
+            accepted = {**accepted, **patch}
         except RecordRefused as error:
             refused[position] = error
     return changed, refused

@@ -40,7 +40,9 @@ def credential(text: str, cluster: str, me: NodeId, now: Now, verify: Callable[[
         if len(text) > LENGTH_MAX:
             raise ValueError("too long")
         name, at, to_, signature = urlsafe_b64decode(text.removeprefix(PREFIX)).split(b" ", 3)
-        node, at_s, to = check_node_id(name.decode("ascii")), int(at), to_.decode("ascii")
+        node = check_node_id(name.decode("ascii"))
+        at_s = int(at)
+        to = to_.decode("ascii")
     except (ValueError, NameRefused):
         return Credential(flaw="this is not a valid operator's secret: copy all of it")
     if not verify(node, _statement(cluster, node, at_s, to), signature):
@@ -49,7 +51,8 @@ def credential(text: str, cluster: str, me: NodeId, now: Now, verify: Callable[[
         return Credential(flaw="operators sign in to the web UI with the code from gitquorum open, which works nowhere else")
     if to not in ("", me):
         return Credential(flaw=f"this operator's secret is for {to}, and this is {me}: make one with gitquorum token operator")
-    at_ms, valid_ms = 1000 * at_s, 1000 * (PAGE_VALID_S if me == PAGE else VALID_S) + 999
+    at_ms = 1000 * at_s
+    valid_ms = 1000 * (PAGE_VALID_S if me == PAGE else VALID_S) + 999
     if any(abs(now_ms - at_ms) <= valid_ms for now_ms in (now.latest_ms, now.best_ms)):
         return Credential(operator=node)
     made, here = (datetime.fromtimestamp(each, UTC).strftime("%Y-%m-%d %H:%M:%S UTC") for each in (at_s, now.best_ms // 1000))

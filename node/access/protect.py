@@ -88,7 +88,8 @@ def of_owner(access: AccessState, owner: OwnerId) -> Inherited:
 
 def rules_of(access: AccessState, repository: RepoId) -> list[Rule]:
     """Returns every rule that applies to the repository with this ID. The inherited rules come last."""
-    own, (owner, rules) = {**ALWAYS, **access.repository(repository).protect}, inherited(access, repository)
+    own = {**ALWAYS, **access.repository(repository).protect}
+    owner, rules = inherited(access, repository)
     return [*(Rule(*each) for each in own.items()), *(Rule(*each, owner) for each in rules.items())]
 
 
@@ -104,7 +105,9 @@ def refused(
 ) -> RefusedUpdates:
     """Checks a push against the protection rules. ``head`` is the default branch, and ``refs`` are the existing refs.
     ``from_backup`` says whether a restore has created the repository. It matters only if ``mentions_restore``."""
-    rules, found, updates = rules_of(access, repository), RefusedUpdates({}, {}, {}), list(updates)
+    rules = rules_of(access, repository)
+    found = RefusedUpdates({}, {}, {})
+    updates = list(updates)
     own = _Rules(access, who, repository, head, refs, [rule for rule in rules if not rule.owner])
     own.check(updates, found, who.refs)
     if owners := [rule for rule in rules if rule.owner]:
@@ -136,7 +139,10 @@ class _Rules:
         refs: Mapping[RefName, Ref],
         rules: Sequence[Rule],
     ) -> None:
-        self._who, self._head, self._refs, self._owner = who, head, refs, OwnerId(rules[0].owner)
+        self._who = who
+        self._head = head
+        self._refs = refs
+        self._owner = OwnerId(rules[0].owner)
         has = right_of(access, who, repository)
         self._may_lift = (right_of(access, who, self._owner) if self._owner else has) >= Right.ADMIN
         is_among = partial(lists_client, access, who, has)
@@ -159,7 +165,8 @@ class _Rules:
 
     def check(self, updates: Iterable[RefUpdate], found: RefusedUpdates, limit: Sequence[str] = ()) -> None:
         """Adds the updates that these rules, or the credential's ``limit``, refuse."""
-        who, within = self._who, lookup(dict.fromkeys(limit, "yes")) if limit else None
+        who = self._who
+        within = lookup(dict.fromkeys(limit, "yes")) if limit else None
 
         def push(ref: RefName) -> str:
             if within and not within(ref):

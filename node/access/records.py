@@ -266,7 +266,8 @@ Name = OwnerId | RepoId | HookName
 """The name of a record. Only a repository's name contains a slash."""
 
 
-OWNER_PREFIX, REPOSITORY_PREFIX = "refs/tags/owner/", "refs/tags/repo/"
+OWNER_PREFIX = "refs/tags/owner/"
+REPOSITORY_PREFIX = "refs/tags/repo/"
 
 
 def tag_of(name: str) -> RefName:
@@ -318,7 +319,8 @@ def _ref_patterns_of(record: Record | None) -> Iterator[str]:
 
 def _features_of(record: Record | None) -> Iterator[tuple[Feature, str, object]]:
     """Yields each feature that a record may use, its name in a refusal, and whether this record uses it."""
-    tokens, keys = inline(tokens_of(record)).values(), keys_of(record).values()
+    tokens = inline(tokens_of(record)).values()
+    keys = keys_of(record).values()
     yield Feature.PARTS, f"having more than {INLINE_TOKENS_MAX} tokens", len(tokens) > INLINE_TOKENS_MAX
     yield Feature.PARTS, f"having more than {RECORD_BYTES_MAX} bytes of settings", record and size_of(record) > RECORD_BYTES_MAX
     yield Feature.QUOTAS, "a quota", quota_of(record) is not None

@@ -72,8 +72,10 @@ def check_pattern(pattern: str) -> None:
 
 def overlap(one: str, other: str) -> bool:
     """Whether some name matches both patterns. The search visits each pair of positions in the two patterns at most once."""
-    first, second = _steps(one), _steps(other)
-    seen, pending = {(0, 0)}, [(0, 0)]
+    first = _steps(one)
+    second = _steps(other)
+    seen = {(0, 0)}
+    pending = [(0, 0)]
     while pending:
         here, there = pending.pop()
         reached = {(to, there) for to in _skips(first, here)} | {(here, to) for to in _skips(second, there)}

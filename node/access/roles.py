@@ -34,7 +34,8 @@ def role_of_account(access: AccessState, repository: RepoId, account: str) -> Ho
     if (user := access.user(account)) is None or user.disabled:
         return None
     subject = access.lists.subject(repository)
-    found, by_visibility = list(rights(access, account, subject)), access.named(subject).visibility != "private"
+    found = list(rights(access, account, subject))
+    by_visibility = access.named(subject).visibility != "private"
     return Holder(account, *max(found, key=lambda each: each[0])) if len(found) > by_visibility else None
 
 
@@ -51,7 +52,8 @@ def accounts_of(
     """Yields each enabled account that has a role, with its position. The position is the account's name, or a former name
     that a record still has. ``only_granted`` skips the members of groups, unless they are listed for another reason."""
     subject = access.lists.subject(repository)
-    owner, grants = access.present_owner(subject.partition("/")[0]), access.named(subject).grants
+    owner = access.present_owner(subject.partition("/")[0])
+    grants = access.named(subject).grants
     groups = () if only_granted else {owner, *map(access.present_owner, granted_groups(access, grants))}
     lists = [{owner: "admin"}, grants, *map(access.members, groups)]
     names = ((name for name, _ in parts.after(each, after)) for each in lists)

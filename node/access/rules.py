@@ -74,7 +74,9 @@ RIGHTS = {"read": Right.READ, "write": Right.WRITE, "admin": Right.ADMIN, "all":
 def rights(access: AccessState, holder: str, on: Name) -> Iterator[tuple[Right, str]]:
     """Yields a (right, reason) pair for each right that ``holder`` has on the target ``on``. The holder is an account, a
     repository (for its tokens) or the cluster (for operators). The target is a repository, account, group, hook or cluster."""
-    owner, user, settings = access.present_owner(on.partition("/")[0]), access.user(holder), access.named(on)
+    owner = access.present_owner(on.partition("/")[0])
+    user = access.user(holder)
+    settings = access.named(on)
     if on == SELF:
         yield (Right.ADMIN if holder else Right.NONE), "yourself"
         return
@@ -257,7 +259,8 @@ def _actor(access: AccessState, actor: str, expired: Token | Key | None) -> Who:
         return Who(actor, Right.OPERATOR, CLUSTER)
     # The account or the repository may have been renamed since.
     holder = access.lists.subject(access.lists.id_of(holder)) if "/" in holder else access.present_owner(holder)
-    record, user = access.records.get(holder), access.user(holder)
+    record = access.records.get(holder)
+    user = access.user(holder)
     if problem := _disabled(access, holder):
         return Who(actor, Right.NONE, holder, problem=problem)
     if expired and (user or "/" in holder):
@@ -293,7 +296,8 @@ def link_of(access: AccessState, login: Login) -> Link | None:
 
 def _signed_in(access: AccessState, login: Login, on: Name, shown: str) -> Who:
     """Identifies a login as its linked account or, if no account is linked, as a matching CI job."""
-    issuer, subject = login.issuer, login.subject
+    issuer = login.issuer
+    subject = login.subject
     if link := link_of(access, login):
         problem = _disabled(access, link.account)
         return Who(f"{link.account}/{link.label}", Right.NONE if problem else RIGHTS["all"], link.account, problem=problem)
@@ -337,7 +341,8 @@ def decide(access: AccessState, credential: Credential, now: datetime, right: Ri
 
     Creating a repository requires ``ADMIN`` on ``Creation``, because grants on the name may be left from a deleted repository.
     """
-    key, creates = on if isinstance(on, str) else on.key, isinstance(on, Creation)
+    key = on if isinstance(on, str) else on.key
+    creates = isinstance(on, Creation)
     shown = requested_name(on).key if isinstance(on, RepositoryName) else key
     on = access.lists.subject(key) if access.lists.enabled else key
     who = identify(access, credential, now, on, shown)
@@ -345,7 +350,8 @@ def decide(access: AccessState, credential: Credential, now: datetime, right: Ri
         most := credential.only[1] if credential.only[0] == access.lists.home_id(key) else Right.NONE
     ):
         who = replace(who, may=most, noun="ticket of")
-    has, closed = _highest(access, who.holder, on), _closed(access, who.holder, right, on)
+    has = _highest(access, who.holder, on)
+    closed = _closed(access, who.holder, right, on)
     if creates and has is Right.WRITE and isinstance(group := access.records.get(on), Group) and group.writers_create:
         has = Right.ADMIN
     if min(has, who.may) >= right and not closed:

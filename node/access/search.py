@@ -47,7 +47,8 @@ class Search:
             return False
         if not (texts := [text for text in self.texts if not ("name" in self.fields and text in name)]):
             return True
-        about, topics = record.about * ("description" in self.fields), record.topics * ("topics" in self.fields)
+        about = record.about * ("description" in self.fields)
+        topics = record.topics * ("topics" in self.fields)
         words = words_of(" ".join((about, *topics)))
         return all((wanted := words_of(text)) and all(_has(words, each) for each in wanted) for text in texts)
 

@@ -18,7 +18,8 @@ KINDS = (
     "sk-ssh-ed25519@openssh.com",
     "sk-ecdsa-sha2-nistp256@openssh.com",
 )
-RSA_BITS_MIN, RSA_BITS_MAX = 2048, 16_384
+RSA_BITS_MIN = 2048
+RSA_BITS_MAX = 16_384
 LENGTH_MAX = 4096
 
 _MAKE = "make one with: ssh-keygen -t ed25519"

@@ -83,7 +83,8 @@ class _Parts:
     cycle would keep outdated states in memory."""
 
     def __init__(self, blobs: Blobs, index: FrozenIndex) -> None:
-        self._blobs, self._index = blobs, index
+        self._blobs = blobs
+        self._index = index
         self._cache = LruCache[RefName, tuple[bytes | None]](ABSENT_MAX)
 
     def entry(self, tag: RefName) -> bytes | None:
@@ -182,7 +183,8 @@ class AccessState:
 
     def _through_parts(self, kind: Term, text: str, after: str, start: str) -> list[Found]:
         """Returns the records that match because of an entry in one of their parts. This costs a lookup for each such part."""
-        holders, reached = [], ""
+        holders = []
+        reached = ""
         while entry := next(self._matches(Term.IN_PART, in_part_text(kind, text), reached), None):
             holders.append(self.holder_of(reached := entry.name))
         return sorted((each for each in holders if each and each.name > after and each.name.startswith(start)), key=_NAME)
@@ -193,7 +195,8 @@ class AccessState:
 
     def find_all(self, kind: Term, text: str = "") -> Sequence[Found]:
         """Like ``find``, but cached. It is meant for the terms that have few matches, and that many requests look up."""
-        caches, key = self._caches, (kind, text)
+        caches = self._caches
+        key = (kind, text)
         if (found := caches.found.get(key)) is not None or caches.absent.get(key):
             return found or ()
         found = tuple(self.find(kind, text))
@@ -210,8 +213,10 @@ class AccessState:
         return (name for name, _ in groupby(merge(names, map(_NAME, more)) if more else names))
 
     def _terms(self, kind: Term, text: str, after: str, start: str) -> Iterator[str]:
-        prefix, limit = prefix_of(kind, text), FIRST_PAGE
-        first, end = prefix + start, f"{prefix}{start}\x7f"
+        prefix = prefix_of(kind, text)
+        limit = FIRST_PAGE
+        first = prefix + start
+        end = f"{prefix}{start}\x7f"
         reached = f"{prefix}{after.partition(' ')[0]}!" if after else prefix
         if start:
             reached = max(reached, f"{first[:-1]}{chr(max(ord(first[-1]), 1) - 1)}\x7f")  # sorts directly before ``first``
@@ -219,7 +224,8 @@ class AccessState:
             yield from (page := self.index.terms(reached, end, limit))
             if len(page) < limit:
                 return
-            reached, limit = page[-1], min(8 * limit, PAGE)
+            reached = page[-1]
+            limit = min(8 * limit, PAGE)
 
     # ------------------------------------------------------------ records
 
@@ -325,7 +331,8 @@ class AccessState:
     def detour(self, repository: str) -> str:
         """An owner's former name also leads to the repositories that never had it. For such a name, returns the one that the
         list knows. Otherwise returns an empty string."""
-        owner, lists = repository.partition("/")[0], self.lists
+        owner = repository.partition("/")[0]
+        lists = self.lists
         for name in (repository, *self.spellings(repository)) if self.present_owner(owner) != owner else ():
             if (listing := lists.get(lists.id_of(name))) and listing.state == "live":
                 return "" if name == repository else name
@@ -352,7 +359,9 @@ class AccessState:
 
     def _unreadable_tags(self) -> Iterator[RefName]:
         """Every refusal asks whether there are any, so the usual answer is cached."""
-        absent, key, tag = self._caches.absent, (Term.UNREADABLE, ""), None
+        absent = self._caches.absent
+        key = (Term.UNREADABLE, "")
+        tag = None
         if not absent.get(key):
             for _, tag, _ in self.find(Term.UNREADABLE):
                 yield tag
@@ -370,7 +379,8 @@ class _View(Mapping[Key, Item]):
     __slots__ = ("_keys", "_lookup")
 
     def __init__(self, lookup: Callable[[Key], Item | None], keys: Callable[[], Iterator[Key]]) -> None:
-        self._lookup, self._keys = lookup, keys
+        self._lookup = lookup
+        self._keys = keys
 
     def get(self, key: Key, default: Any = None) -> Any:
         return default if (item := self._lookup(key)) is None else item
@@ -412,7 +422,9 @@ class StoredBlobs:
     ``ListUnreadable``."""
 
     def __init__(self, refs: RefTable, blob_of: Callable[[Oid], bytes], edits: Mapping[RefName, bytes | None]) -> None:
-        self._refs, self._blob_of, self._edits = refs, blob_of, edits
+        self._refs = refs
+        self._blob_of = blob_of
+        self._edits = edits
 
     def changed(self, changes: Mapping[RefName, bytes | None]) -> Self:
         """Returns a copy with these edits, which stay in memory. ``None`` deletes a tag."""

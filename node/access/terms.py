@@ -219,7 +219,9 @@ class Stored:
     __slots__ = ("_terms", "blob", "name", "problem", "tag", "value")
 
     def __init__(self, tag: RefName, blob: bytes) -> None:
-        self.tag, self.blob, self.problem = tag, blob, ""
+        self.tag = tag
+        self.blob = blob
+        self.problem = ""
         self.name: str = tag
         self.value: Value | None = None
         self._terms: frozenset[str] | None = None
@@ -238,7 +240,8 @@ class Stored:
         if self._terms is None:
             tag = self.tag
             found = [(Term.UNREADABLE, "", str(tag))] if self.value is None else terms_of(self.name, self.value)
-            own, short = self.name if tag_of(self.name) == tag else None, tag.removeprefix(_TAGS)
+            own = self.name if tag_of(self.name) == tag else None
+            short = tag.removeprefix(_TAGS)
             short = short if short != tag else f"/{tag}"
             self._terms = frozenset(
                 prefix_of(kind, text) + (name if name == own else f"{name} {short}") for kind, text, name in found

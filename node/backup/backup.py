@@ -131,7 +131,8 @@ class Run:
         self._progress = Progress(reporter)
         self._saved = DiskMap(Saved, before.items())
         self._missed: dict[RepoId, str] = {}
-        self._lists, self._lists_version = Lists(), 0
+        self._lists = Lists()
+        self._lists_version = 0
 
     def everything(self) -> Backup:
         at = datetime.now(UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
@@ -143,7 +144,8 @@ class Run:
         version = self._save_rights()
         for _ in range(ROUNDS_MAX):
             self._save_all(due)
-            since, version = version, self._save_rights()
+            since = version
+            version = self._save_rights()
             changes = self._source.changes(ACCESS_REPOSITORY.key, since, version)
             moved = {update.ref for change in changes for request in change.requests for update in request.updates}
             relisted = {key: listing for key in map(key_of, moved) if key and (listing := self._lists.get(key))}
@@ -184,7 +186,8 @@ class Run:
         return self._lists_version
 
     def _save_all(self, names: Collection[RepoId]) -> None:
-        total, in_a_row = len(names), 0
+        total = len(names)
+        in_a_row = 0
         for done, name in enumerate(chain(filter(self._lists.outpost, names), filterfalse(self._lists.outpost, names))):
             self._progress.report(f"{done} of {total} repositories")
             try:
@@ -201,7 +204,8 @@ class Run:
 
     def _save(self, name: RepoId) -> None:
         """Saves one repository. If a pack is gone, retries with a newer snapshot and reuses the packs already copied."""
-        before, failed = self._saved.get(name), None
+        before = self._saved.get(name)
+        failed = None
         self.incomplete.pop(name, None)
         self.never_uploaded.pop(name, None)
         self.unsearched.discard(name)

@@ -289,7 +289,8 @@ class Folder:
             fsync(folder)
         with suppress(PermissionError):  # an unreadable parent needs no sync: this command did not create the folder
             fsync(self.path.resolve().parent)
-        number, content = max(self.numbers(), default=0) + 1, msgspec.json.encode(backup)
+        number = max(self.numbers(), default=0) + 1
+        content = msgspec.json.encode(backup)
         self._write([msgspec.json.encode(_Sealed(sha256(content).hexdigest(), msgspec.Raw(content), format_at(level)))])
         self._partial.replace(self.path / backup_file(number))
         fsync(self.path / "backups")

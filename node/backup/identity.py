@@ -100,7 +100,8 @@ class Identity:
         """Whether a saved outpost has pushes that were not yet at home, and that the cluster has lost."""
         for key, (home, region) in backup.outposts.items():
             if home == home_id:
-                saved, outpost = value_of(self._folder, backup, home_id), value_of(self._folder, backup, key)
+                saved = value_of(self._folder, backup, home_id)
+                outpost = value_of(self._folder, backup, key)
                 has_unsent = len(merged(saved, {region: outpost}).refs) > len(merged(saved, {}).refs)
                 if has_unsent and self.state(key) != "abandoned" and not self.continues(backup, key):
                     return True
@@ -115,7 +116,8 @@ class Identity:
 
     def _after_rollback(self, backup: Backup, saved_id: RepoId, present: Register) -> Relation:
         """The backup proves that the cluster is only behind if it has the cluster's last change, or that change's pack."""
-        saved, value = backup.repositories[saved_id], value_of(self._folder, backup, saved_id)
+        saved = backup.repositories[saved_id]
+        value = value_of(self._folder, backup, saved_id)
         relation = self._by_content(value, present)
         if relation == "same":
             return "behind" if self.lost_outpost(backup, saved_id) else "same"
@@ -127,7 +129,8 @@ class Identity:
     def _after_recovery(self, backup: Backup, saved_id: RepoId, present: Register) -> Relation:
         """A recovery keeps the packs of the copy that it continues from. If they include all saved packs and another one, that
         copy was newer than the backup, because a pack never leaves a repository without its replacement."""
-        saved, first = value_of(self._folder, backup, saved_id), _Content({}, set(), set())
+        saved = value_of(self._folder, backup, saved_id)
+        first = _Content({}, set(), set())
         for change in self._source.changes(present.repository, present.deleted_at_version, present.position.version):
             request = change.requests[0]
             if not request.parent and not change.handover:
@@ -135,13 +138,15 @@ class Identity:
             first.refs.update((update.ref, update.new) for update in request.updates)
             first.packs.update(pack.name for pack in request.packs)
             first.files.update(file.sha256 for file in (request.lfs.adds if request.lfs else ()))
-        wanted, relation = _Content.of(saved), self._by_content(saved, present)
+        wanted = _Content.of(saved)
+        relation = self._by_content(saved, present)
         if relation != "same" and first.files >= wanted.files and (first.refs == wanted.refs or first.packs > wanted.packs):
             return "ahead"
         return relation
 
     def _after_restore(self, backup: Backup, saved_id: RepoId, present: Register, creation: Creation) -> Relation:
-        saved, origin = backup.repositories[saved_id], self.origin(creation.restored_from)
+        saved = backup.repositories[saved_id]
+        origin = self.origin(creation.restored_from)
         is_namesake = origin and (origin.repository == saved_id or origin.name == backup.key_of(saved_id))
         is_sibling = saved.creation and saved.creation.restored_from == creation.restored_from
         if not (creation.restored_from == saved.position.digest or is_namesake or is_sibling):
@@ -155,7 +160,8 @@ class Identity:
 
     def _leads_to(self, backup: Backup, saved_id: RepoId, origin: Origin) -> bool:
         """Whether the folder shows that ``origin`` is a later version of the saved repository."""
-        saved, later = backup.repositories[saved_id], self._folder.backup(origin.number)
+        saved = backup.repositories[saved_id]
+        later = self._folder.backup(origin.number)
         if (creation := later.repositories[origin.repository].creation) and creation.restored_from == saved.position.digest:
             return True
         value = value_of(self._folder, later, origin.repository)
@@ -166,7 +172,8 @@ class Identity:
 
     def _by_content(self, saved: Register, present: Register) -> Relation:
         """The cluster is behind if it has no ref, commit or large file that the backup lacks."""
-        theirs, ours = _Content.of(saved), _Content.of(present)
+        theirs = _Content.of(saved)
+        ours = _Content.of(present)
         if ours.refs == theirs.refs and ours.files >= theirs.files and present.head == saved.head:
             return "same"
         if ours.refs.keys() <= theirs.refs.keys() and ours.files <= theirs.files:

@@ -108,7 +108,8 @@ class Losses:
         return self._lost(backup, copy.repository) or ("large files" if self._has_lacking_files(backup, copy) else None)
 
     def _lost(self, backup: Backup, key: RepoId) -> Reason | None:
-        identity, served = self._identity, key in self._made.repositories
+        identity = self._identity
+        served = key in self._made.repositories
         recovered = not served and identity.state(key) == "abandoned"
         if not recovered and identity.continues(backup, key, served=served) and not identity.lost_outpost(backup, key):
             return None

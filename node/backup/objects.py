@@ -26,7 +26,8 @@ class Objects(LocalRepository):
     def blobs(self, oids: list[str]) -> list[bytes]:
         with temporary_writes(), self.reading("cat-file", "--buffer", "--batch=%(objectsize)", given=oids) as stream:
             output = stream.read()
-        found, at = [], 0
+        found = []
+        at = 0
         for _ in oids:
             start = output.index(b"\n", at) + 1
             if not (size := output[at : start - 1]).isdigit():

@@ -61,7 +61,8 @@ def relations(backup: Backup, lists: Lists, restored: Mapping[RepoId, RepoId], *
     """Yields the parents, outposts and former names of the ``restored`` repositories, which maps saved IDs to present names."""
     generated = set()
     for key, name in restored.items():
-        creation, listing = backup.repositories[key].creation, lists.get(key)
+        creation = backup.repositories[key].creation
+        listing = lists.get(key)
         parent = lists.get(creation.parent) if creation else None
         recovered = creation and parent and parent.state == "abandoned" and may_succeed(key, creation.parent)
         if recovered or (listing and listing.follows):

@@ -21,7 +21,8 @@ def merged(home: Register, outposts: Mapping[str, Register]) -> Register:
     If an outpost and the home have different receipts, the home snapshot may be outdated. Then all differing refs are added."""
     refs: dict[RefName, Ref | None] = {ref: None for ref in home.refs if ref.startswith(NODE_PREFIXES) and not is_metadata(ref)}
     refs |= {recovered_ref(ref): home.refs[ref] for ref in refs if ref.startswith(CONFLICTS_PREFIX)}
-    packs, files = home.packs, home.files
+    packs = home.packs
+    files = home.files
     for region, outpost in outposts.items():
         receipt = receipt_ref(outpost.repository)
         in_step = home.refs.get(receipt) == outpost.refs.get(receipt)
@@ -30,5 +31,6 @@ def merged(home: Register, outposts: Mapping[str, Register]) -> Register:
         )
         if kept := {ref: outpost.refs[ref] for ref in other if not in_step or is_unsent(outpost.refs, ref)}:
             refs |= {recovered_ref(next(conflict_refs(region, ref, value.oid))): value for ref, value in kept.items()}
-            packs, files = packs.changed(dict(outpost.packs)), files.changed(dict(outpost.files))
+            packs = packs.changed(dict(outpost.packs))
+            files = files.changed(dict(outpost.files))
     return replace(home, refs=home.refs.changed(refs), packs=packs, files=files)

@@ -20,7 +20,8 @@ class Owners:
         repositories: Iterable[str],
         is_rolled_back: Callable[[], bool],
     ) -> None:
-        self._earlier, self._later = renames_in(saved), renames_in(present)
+        self._earlier = renames_in(saved)
+        self._later = renames_in(present)
         undone = {new: self._later.get(old, old) for old, new in self._earlier.items() if old in present and new not in present}
         if undone and is_rolled_back():
             self._later |= undone

@@ -27,7 +27,8 @@ _PAGE = msgspec.json.Decoder(SnapshotPage)
 
 def value_in(lines: Iterable[bytes], repository: RepoId, signers: Signers, *, with_list: bool = False) -> Register:
     """Returns the snapshot's register. Raises ``HistoryRefused`` unless a quorum of ``signers`` committed that exact value."""
-    pages, list_sum = list[SnapshotPage](), 0
+    pages = list[SnapshotPage]()
+    list_sum = 0
 
     def verify(node: NodeId, message: bytes, signature: bytes) -> bool:
         return verify_by(map(read_public, signers.keys.get(node, ())), message, signature)

@@ -86,9 +86,14 @@ class Rebuild:
         """Maps the repositories that this run or an earlier attempt has completely restored to their IDs in the backup."""
         self._begun: set[str] = set()
         """Repositories that were created by this restore or by an earlier attempt, or that it has finished from elsewhere."""
-        self._source, self._folder, self._backup, self._order = source, folder, backup, order
-        self._identity, self._rights = identity, rights
-        self._report, self._reporter = report, reporter
+        self._source = source
+        self._folder = folder
+        self._backup = backup
+        self._order = order
+        self._identity = identity
+        self._rights = rights
+        self._report = report
+        self._reporter = reporter
         self._finish = finish
 
     def all(self, names: Sequence[RepoId]) -> None:
@@ -177,7 +182,8 @@ class Rebuild:
 
     def _unfinished_at_backup(self, key: RepoId) -> Origin | None:
         """Returns the snapshot that a restore was still copying to the saved repository. It may have had no marker yet."""
-        creation, copies = self._backup.repositories[key].creation, self._backup.only_copies or ()
+        creation = self._backup.repositories[key].creation
+        copies = self._backup.only_copies or ()
         unfinished = {copy.position.digest for copy in copies if copy.reason == "unfinished"}
         return self._identity.origin(creation.restored_from) if creation and creation.restored_from in unfinished else None
 
@@ -264,7 +270,8 @@ class Rebuild:
 
     def _announce_renames(self, key: RepoId, name: RepoId) -> None:
         """Says why a repository returns under another name than the saved one, or than its last one."""
-        owners, saved = self._rights.owners, self._backup.key_of(key)
+        owners = self._rights.owners
+        saved = self._backup.key_of(key)
         if name != saved:
             self._reporter.warning(f"{saved} is restored as {name}, because its owner was renamed")
         last = self._identity.last_name(key) if self._rights.same_cluster else ""
@@ -279,7 +286,8 @@ class Rebuild:
         if command := unfinished_command(wanted):
             self._report.incomplete.append(name)
             yield f"{name}: all that '{command}' had not yet written at the backup; it stays incomplete"
-            saved_name, earlier = self._backup.key_of(key), self._folder.newest_first(self._order.number)
+            saved_name = self._backup.key_of(key)
+            earlier = self._folder.newest_first(self._order.number)
             if number := next((number for number, each in earlier if complete_copy(self._folder, each, saved_name)), 0):
                 other = next(other for other, holder in self._other_names(name) if holder is None)
                 yield f"{name}: for the complete copy in backup {number}, {self._suggest(Order(number, (saved_name,), other))}"

@@ -25,7 +25,8 @@ class Order:
 
     def translated(self, owners: Owners) -> "Order":
         """Returns the same order with the owners' present names."""
-        only, lacking = dict.fromkeys(map(owners.repository, self.only)), map(owners.repository, self.lacking_files)
+        only = dict.fromkeys(map(owners.repository, self.only))
+        lacking = map(owners.repository, self.lacking_files)
         return replace(self, only=tuple(only), new_name=owners.chosen(self.new_name), lacking_files=frozenset(lacking))
 
     def command(self, folder: Folder) -> str:

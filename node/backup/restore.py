@@ -87,7 +87,9 @@ class Run:
         if resumed and order.new_name:
             return
         backup, rights = self._open(order)
-        asked, order, now = order, order.translated(rights.owners), rights.owners.repository
+        asked = order
+        order = order.translated(rights.owners)
+        now = rights.owners.repository
         copies = self._folder.only_copies(backup) if self._any_backup and not order.new_name else ()
         wanted = [each for each in copies if each.reason != "unverified" and (not order.only or now(each.name) in order.only)]
         self.report.reserved.update(now(each.name) for each in wanted)
@@ -110,7 +112,8 @@ class Run:
         numbers = sorted((self._notes.interrupted(request).keys() & self._folder.numbers()) - {order.number})
         for number in numbers:
             self._reporter.progress(f"finishing the interrupted restore of backup {number}")
-            (last, rights), earlier = self._open(order), replace(order, number=number)
+            last, rights = self._open(order)
+            earlier = replace(order, number=number)
             newer = last.repositories if rights.same_cluster and not order.new_name else ()
             self._note(earlier, request)
             self._from(earlier, skip=map(last.key_of, newer))
@@ -169,8 +172,10 @@ class Run:
         return rights
 
     def _restore(self, order: Order, backup: Backup, rights: Rights, skip: Collection[str]) -> None:
-        report, finish = self.report, self._from if self._any_backup else None
-        order, skip = order.translated(rights.owners), set(map(rights.owners.repository, skip))
+        report = self.report
+        finish = self._from if self._any_backup else None
+        order = order.translated(rights.owners)
+        skip = set(map(rights.owners.repository, skip))
         rebuild = Rebuild(self._source, self._folder, backup, order, self._identity, rights, report, self._reporter, finish)
         if order.number not in self._announced:
             self._announced.add(order.number)
@@ -214,13 +219,15 @@ class Run:
 
     def _absent(self, order: Order, name: str, owners: Owners) -> CommandError:
         """Suggests the newest backup that has the name, or else the repository that the name leads to."""
-        advice, ids = "check the name and --number", [each.id for each in listing.copies(self._source.url, name=name) or ()]
+        advice = "check the name and --number"
+        ids = [each.id for each in listing.copies(self._source.url, name=name) or ()]
         for number, backup in self._folder.newest_first() if name != ACCESS_REPOSITORY.key else ():
             if any(owners.repository(backup.key_of(key)) == name for key in backup.repositories):
                 advice = f"to use backup {number}, run: {replace(order, number=number, only=(name,)).command(self._folder)}"
                 break
             if ids and ids[0] in backup.repositories and is_from(self._folder, backup, self._source):
-                saved, ids = backup.key_of(ids[0]), []
+                saved = backup.key_of(ids[0])
+                ids = []
                 command = replace(order, number=number, only=(saved,), new_name=order.new_name or name).command(self._folder)
                 advice = f"it was renamed, and is {saved} in backup {number}; run: {command}"
         return CommandError(f"backup {order.number} has no {name} to restore: {advice}", Exit.NOT_FOUND)

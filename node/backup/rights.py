@@ -60,7 +60,10 @@ class Rights:
         """``moved`` is the pair (saved name, new name) when a single repository is restored under a new name. Set
         ``writes_back`` before ``write_back``, which repeats the renames that a rollback has undone."""
         self._trust_names = trust_names
-        self._source, self._folder, self._backup, self._identity = source, folder, backup, identity
+        self._source = source
+        self._folder = folder
+        self._backup = backup
+        self._identity = identity
         self._listed = bool(backup.names)
         self._saved = saved_records(folder, backup)
         self._caller = get(source.url, "/whoami").body_as(WhoAmI)
@@ -79,7 +82,8 @@ class Rights:
         self._unsure = set(map(self.name_of, backup.unsure))
         self._ids: dict[str, RepoId] = {self.name_of(key): key for key in backup.repositories}
         if moved is not None:
-            old, new = self.owners.repository(moved[0]), self.owners.chosen(moved[1])
+            old = self.owners.repository(moved[0])
+            new = self.owners.chosen(moved[1])
             others = {name: record for name, record in self._saved.items() if name not in (old, new)}
             self._saved = others | ({new: self._saved[old]} if old in self._saved else {})
             self._unsure = {RepoId(new)} if old in self._unsure else set()
@@ -195,7 +199,8 @@ class Rights:
             if not name.startswith(PREFIX) or hooks.fits(self._wanted[name], present.get(name, {}), self._is_same_repository)
         }
         if (account := self._caller.get("account")) in patch:
-            own, label = patch.pop(account) or {}, self._caller["name"].rpartition("/")[2]
+            own = patch.pop(account) or {}
+            label = self._caller["name"].rpartition("/")[2]
             tokens = (own["tokens"] or dict.fromkeys(present[account]["tokens"])) if "tokens" in own else {}
             patch[account] = {field: value for field, value in own.items() if field not in ("kind", "admin", "disabled")}
             patch[account]["tokens"] = {each: token for each, token in tokens.items() if each != label}
@@ -236,7 +241,8 @@ class Rights:
 
     def _wanted_as(self, name: str, present: ShownRecord) -> ShownRecord:
         """Returns the saved record for a repository that has another name here. The SSH keys that it has are not taken."""
-        record, saved = self._wanted.get(name, {}), {each["key"] for each in self._saved.get(name, {}).get("keys", {}).values()}
+        record = self._wanted.get(name, {})
+        saved = {each["key"] for each in self._saved.get(name, {}).get("keys", {}).values()}
         own = {label: each for label, each in present.get("keys", {}).items() if each["key"] in saved}
         return record | {"keys": record.get("keys", {}) | own} if own else record
 
@@ -317,5 +323,6 @@ def _without_credentials(record: ShownRecord) -> ShownRecord:
 
 def _is_same(source: Source, backup: Backup) -> bool:
     """Whether the cluster's history contains the saved access records. Names and keys can match even after a disk loss."""
-    saved, found = backup.repositories.get(ACCESS_REPOSITORY.key), source.snapshot(ACCESS_REPOSITORY.key)
+    saved = backup.repositories.get(ACCESS_REPOSITORY.key)
+    found = source.snapshot(ACCESS_REPOSITORY.key)
     return bool(saved and found and source.has_committed(ACCESS_REPOSITORY.key, saved.position))

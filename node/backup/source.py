@@ -73,7 +73,8 @@ class Source:
     def repositories(self) -> Iterator[RepoId]:
         """Yields the id of every repository, even a deleted one. An id may repeat. If the cluster has no list of
         repositories, queries a majority of the nodes."""
-        needed, refusals = len(self.signers.keys) // 2 + 1, dict[str, str]()
+        needed = len(self.signers.keys) // 2 + 1
+        refusals = dict[str, str]()
         for member in self.signers.keys:
             try:
                 yield from self._known(member)
@@ -87,7 +88,8 @@ class Source:
 
     def _known(self, member: NodeId) -> Iterator[RepoId]:
         """Yields a member's repositories. Paging skips none, because a repository that changes moves to the last page."""
-        since, more = 0, True
+        since = 0
+        more = True
         while more:
             page = msgspec.json.decode(self._get(f"/{member}?since={since}", member, Response.read), type=SummaryPage)
             if since and self._listed != (page.journal == LISTED):  # repository lists were enabled during paging: restart
@@ -95,7 +97,8 @@ class Source:
                 continue
             self._listed = page.journal == LISTED
             yield from (each.repository for each in page.summaries)
-            since, more = page.sequence, len(page.summaries) == SUMMARY_PAGE
+            since = page.sequence
+            more = len(page.summaries) == SUMMARY_PAGE
 
     def names(self) -> Mapping[RepoId, RepoId]:
         """Maps repository IDs to lower-case names, for every repository that may exist."""
@@ -161,7 +164,8 @@ class Source:
 
     def creation(self, register: Register) -> Creation:
         """Reads the change that created the repository. Handovers and labels may precede it."""
-        name, versions = register.repository, range(register.deleted_at_version, register.position.version)
+        name = register.repository
+        versions = range(register.deleted_at_version, register.position.version)
         changes = (change for since in versions for change in self.changes(name, since, since + 1))
         change = next(change for change in changes if change.kind is ChangeKind.CREATE)
         key = change.requests[0].key or ""

@@ -61,7 +61,8 @@ def retired(access: AccessState, gone: Deleted) -> Hooks:
 
 def undeleted(after: AccessState, before: Listing, new: RepoId) -> Hooks:
     """Resumes the hooks of a repository that leaves the trash. ``after`` is as for ``renamed``."""
-    key, changed = _trash_key(before), Hooks()
+    key = _trash_key(before)
+    changed = Hooks()
     for name, hook in of_pattern(after, key):
         follows = _follows(after, hook, before.key, new, keep_access=False)
         changed[name] = _with(hook, _unique((*hook.repos, new)) if follows else hook.repos, _others(hook, key))

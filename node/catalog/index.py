@@ -103,7 +103,8 @@ class Index:
     def terms(self, after: str, before: str, limit: int) -> list[str]:
         """Returns the first ``limit`` terms between the two bounds, in order."""
         first = bisect_right(self._added, after)
-        added, saved = [term for term in self._added[first : first + limit] if term < before], list[str]()
+        added = [term for term in self._added[first : first + limit] if term < before]
+        saved = list[str]()
         while self._saved is not None and len(saved) < limit:
             page = self._saved.terms(after, before, limit)
             saved += [term for term in page if term not in self.unsaved]
@@ -121,14 +122,17 @@ class FrozenIndex:
     """A set of terms that never changes. A modified copy shares most of them with the original."""
 
     def __init__(self, saved: SavedTerms | None = None, changes: Changes | None = None) -> None:
-        self._saved, self._index = saved, Index(saved)
+        self._saved = saved
+        self._index = Index(saved)
         self._index.update(changes or {})
         self.terms = self._index.terms if changes or saved is None else saved.terms
 
     def changed(self, changes: Changes) -> "FrozenIndex":
         """Returns a copy with these changes. Terms in memory are merged into one layer once there are many changes. A copy
         costs as much as all changes, and a merge as much as all terms, so the limit grows with the root of their number."""
-        saved, added, changes = self._saved, len(changes), self._index.unsaved | changes
+        saved = self._saved
+        added = len(changes)
+        changes = self._index.unsaved | changes
         most = max(SMALL_MAX, isqrt(added * len(saved.unsaved))) if isinstance(saved, Index) else SMALL_MAX
         if len(changes) <= most or not isinstance(saved, Index | None):
             return FrozenIndex(saved, changes)
@@ -157,7 +161,8 @@ class IndexVersion:
 
     def terms(self, after: str, before: str, limit: int) -> list[str]:
         while True:
-            newest, undone = self, Changes()
+            newest = self
+            undone = Changes()
             while newest._later is not None:
                 back, newest = newest._later
                 undone = {term: present for term, present in back.items() if after < term < before} | undone
@@ -181,7 +186,8 @@ def terms_of(key: str, entry: Entry) -> list[str]:
     if listing.state == "live":
         terms.append(Kind.NAME + (key if name == key else f"{name} {key}"))
     elif listing.state == "trash":
-        owner, until = name.partition("/")[0], f"{listing.until_ms:020}"
+        owner = name.partition("/")[0]
+        until = f"{listing.until_ms:020}"
         terms += [Kind.TRASH + key, f"{Kind.TRASH_OWNER}{owner} {key}", f"{Kind.EXPIRY}{until} {key}"]
         terms += _credential_terms(key, listing.settings) if listing.settings else []
     if listing.pending:

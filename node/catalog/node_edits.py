@@ -12,7 +12,8 @@ from node.protocol.model.ids import NodeId
 
 MEMBERS_MAX = 64
 """The cluster size is limited because every pair of nodes exchanges heartbeats."""
-WEIGHT_MIN, WEIGHT_MAX = 0.01, 100.0
+WEIGHT_MIN = 0.01
+WEIGHT_MAX = 100.0
 ZONE_PATTERN = r"^[A-Za-z0-9._-]{0,63}$"
 REGION_PATTERN = r"^[a-z][a-z0-9-]{0,31}$"
 """A region's name has to fit into ref names and repository ids."""
@@ -64,7 +65,8 @@ def mark_gone(nodes: NodeList, node: NodeId) -> NodeList:
     """Marks a node as gone, provided that other nodes in its region can store its copies. Only one node per region can be gone
     at a time. Otherwise a failed network switch could trigger so much copying that the remaining disks fill up."""
     region = nodes.region_of(node)
-    active, needed = nodes.within(region, "active"), nodes.replicas if region == nodes.home else max(1, nodes.read_replicas)
+    active = nodes.within(region, "active")
+    needed = nodes.replicas if region == nodes.home else max(1, nodes.read_replicas)
     if node not in active or nodes.within(region, "gone") or needed is None or len(active) <= needed:
         return nodes
     return _in_state(nodes, node, "gone")
@@ -79,7 +81,8 @@ def drain(nodes: NodeList, node: NodeId) -> NodeList:
 
 def _check_home_can_spare(nodes: NodeList, node: NodeId, change: str) -> None:
     """Checks that enough nodes remain in the home region. Other regions need none, as the home region takes over for them."""
-    active, needed = nodes.within(nodes.home, "active"), nodes.replicas or ACTIVE_MIN
+    active = nodes.within(nodes.home, "active")
+    needed = nodes.replicas or ACTIVE_MIN
     if node in active and len(active) <= needed:
         raise NodeChangeRefused(
             f"{change} would leave too few active nodes ({len(active) - 1}) for {needed} replicas: add a node first, or lower "
@@ -154,7 +157,8 @@ def set_home(nodes: NodeList, region: str) -> NodeList:
     check_known(nodes, region, "")
     members = nodes.within(nodes.home, "joining", "active", "draining", "gone")
     moves = any(record.region == region for record in nodes.nodes.values())
-    active, needed = len(nodes.within(region, "active")), nodes.replicas or ACTIVE_MIN
+    active = len(nodes.within(region, "active"))
+    needed = nodes.replicas or ACTIVE_MIN
     if moves and active < needed:
         raise NodeChangeRefused(f"{region} has too few active nodes ({active}) for {needed} replicas: add a node there first")
     labeled = {node: replace(nodes.nodes[node], region=nodes.home if moves else "") for node in members}

@@ -111,7 +111,8 @@ def _with_present_name(access: AccessState, name: str, record: Record, former: s
     """Reads only two entries of a long field."""
     if isinstance(record, Hook):
         return hook_edits.with_present_owners(access, record)
-    present, collections = access.present_owner(former), collections_of(record)
+    present = access.present_owner(former)
+    collections = collections_of(record)
     settings = msgspec.to_builtins(with_fields(record, {field: {} for field in collections}))
     after = decode(name, msgspec.json.encode(with_names(settings, access.present_owner)))
     for field in ROLE_FIELDS:

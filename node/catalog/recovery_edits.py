@@ -51,7 +51,8 @@ def abandoned(lists: Lists, repositories: Iterable[RepoId]) -> Tags:
 
 def succeeded(lists: Lists, old_id: RepoId, new_id: RepoId, names: Iterable[str]) -> Tags:
     """Replaces ``old_id`` with ``new_id`` after a recovery. Settings and hooks are keyed by name, so they need no change."""
-    before, new = _listing(lists, old_id), _listing(lists, new_id)
+    before = _listing(lists, old_id)
+    new = _listing(lists, new_id)
     tags = abandoned(lists, [old_id])
     tags |= listed(lists.updated(tags), new_id, replace(before, nodes=new.nodes, placed_by=new.placed_by, pending=False))
     for each in before.outposts:

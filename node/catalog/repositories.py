@@ -39,7 +39,8 @@ COMPLETE = "lists/complete"
 """A cluster record that marks the list as complete. From then on, an id without an entry does not name a repository."""
 TRASH_DAYS = "trash-days"
 
-ENABLED_TAG, COMPLETE_TAG = RefName(CLUSTER_PREFIX + ENABLED), RefName(CLUSTER_PREFIX + COMPLETE)
+ENABLED_TAG = RefName(CLUSTER_PREFIX + ENABLED)
+COMPLETE_TAG = RefName(CLUSTER_PREFIX + COMPLETE)
 
 State = Literal["live", "trash", "outpost", "erasing", "erased", "abandoned", "recovering"]
 """A repository's state. Recovery sets "abandoned" and "recovering". Abandoned repositories are never moved or restored."""
@@ -274,7 +275,8 @@ class Lists:
         """Resolves a name at this version only. Requests use ``Access.resolve``, which fetches a newer version if needed."""
         if not self.enabled:
             return name
-        asked, via = requested_name(name), via or (name.via if isinstance(name, Resolved) else "")
+        asked = requested_name(name)
+        via = via or (name.via if isinstance(name, Resolved) else "")
         listing = self.get(repository := self.id_of(via or asked.key))
         present = RepositoryName.parse(listing.name) if listing and listing.state == "live" else asked
         has_outposts = bool(listing and listing.outposts)

@@ -52,11 +52,13 @@ def created(
     """Adds a new repository with default settings to the list (N1). If an erased repository had the same name and ``reuse``
     is set, the new repository reuses its id, voters and version. The account ``creator``, if given, becomes its admin.
     Raises ``NameTaken`` and ``Unfinished``."""
-    lists, repository = access.lists, name.key
+    lists = access.lists
+    repository = name.key
     _check_free(access, name)
     reuse &= lists.home_id(name.key) == name.key
     if reuse and (erased := lists.get(lists.id_of(name.key))) and (erased.state, erased.key) == ("erased", name.key):
-        repository, listing = lists.id_of(name.key), replace(erased, state="live", last=None, home=listing.home)
+        repository = lists.id_of(name.key)
+        listing = replace(erased, state="live", last=None, home=listing.home)
     elif name.key in lists.entries:
         repository = RepoId(f"{name.owner}/{name.name[: SEGMENT_MAX - len(suffix) - 1]}-{suffix}".lower())
         if repository in lists.entries:
@@ -75,7 +77,8 @@ def check_present_owner(access: AccessState, name: RepositoryName) -> None:
 def is_free_for(access: AccessState, name: RepositoryName, account: str) -> bool:
     """Whether a group's writer may take a name. Old clones still push to a name that was used before, so it must be new, unless
     that account has itself deleted the last repository of this name. The owner's former names count too."""
-    lists, names = access.lists, access.spellings(name.key)
+    lists = access.lists
+    names = access.spellings(name.key)
 
     def has_deleted(before: Listing | None) -> bool:
         deleted = before is not None and before.key in names and before.state in ("trash", "erasing", "erased")
@@ -111,7 +114,8 @@ def deleted(access: AccessState, repository: RepoId, step: Transition) -> Tags:
         )
     before = replace(before, outposts=tuple(replace(each, state="removing") for each in before.outposts))
     if step.action == "trashed":
-        until_ms, settings = step.at_ms + access.lists.trash_days * DAY_MS, _settings(access, before)
+        until_ms = step.at_ms + access.lists.trash_days * DAY_MS
+        settings = _settings(access, before)
         after = replace(before, state="trash", settings=settings and stored(settings), until_ms=until_ms)
     else:
         after = replace(before, state="erasing", settings=None)
@@ -188,7 +192,8 @@ def _settled(lists: Lists, repository: RepoId) -> Listing:
 
 def _check_free(access: AccessState, name: RepositoryName, repository: str = "") -> None:
     """A name is also taken if another repository is about to get it, because its owner is being renamed (N8)."""
-    lists, owners = access.lists, access.names_of(access.present_owner(name.owner_id))
+    lists = access.lists
+    owners = access.names_of(access.present_owner(name.owner_id))
     if any(lists.holder(f"{owner}/{name.name}") not in (None, repository) for owner in owners):
         raise NameTaken(name)
     if lists.get(former := lists.id_of(name.key)):
@@ -216,9 +221,11 @@ def transfer_changes(access: AccessState, who: Who, tags: Tags, repositories: It
     """Lists how these tags change the rights in the repositories that get another owner. The setting ``owner`` stands for
     the roles and the rules that come with an owner. A hook is listed only if the caller may see it, because it can name
     other owners' repositories."""
-    after, moved = access.updated(tags), False
+    after = access.updated(tags)
+    moved = False
     for repository in repositories:
-        old, new = access.lists.get(repository), after.lists.get(repository)
+        old = access.lists.get(repository)
+        new = after.lists.get(repository)
         if old is None or new is None or _has_same_owner(access, old, RepositoryName.parse(new.name)):
             continue
         moved = True

@@ -19,7 +19,9 @@ class StoredEntries(Mapping[str, Entry]):
     """The entries at one version, by key. Any thread may read them. A lookup may raise ``ListUnreadable``."""
 
     def __init__(self, refs: RefTable, entry_of: Callable[[Oid], Entry], edits: Mapping[str, Entry | None]) -> None:
-        self._refs, self._entry_of, self._edits = refs, entry_of, edits
+        self._refs = refs
+        self._entry_of = entry_of
+        self._edits = edits
         self._cache: dict[str, Entry | None] = {}
 
     def changed(self, changes: Mapping[str, Entry | None]) -> Self:

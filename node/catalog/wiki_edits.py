@@ -96,7 +96,9 @@ def with_wikis(
     pairs = {name: wiki for name in patch if "/" in name and (wiki := wiki_of(access, name))}
     if not pairs:
         return patch, []
-    changed, result, notes = edited(access, patch), dict(patch), list[str]()
+    changed = edited(access, patch)
+    result = dict(patch)
+    notes = list[str]()
     for name, wiki in pairs.items():
         if not isinstance(own := patch.get(wiki, {}), dict) or tag_of(wiki) in access.unreadable:
             continue
@@ -131,7 +133,8 @@ def _after(access: AccessState, changed: Changed, name: str) -> RepositoryRecord
 
 
 def _visibility(pair: _Pair, *, follow: bool) -> Iterator[Part]:
-    wanted, own = pair.after.visibility, pair.own.visibility
+    wanted = pair.after.visibility
+    own = pair.own.visibility
     if follow and _VISIBILITIES.index(wanted) < _VISIBILITIES.index(own):
         yield patch_for(wanted), f"the wiki {pair.wiki} is now {wanted} too"
     elif wanted != own:
@@ -183,7 +186,8 @@ def renamed(access: AccessState, repository: RepoId, name: RepositoryName, step:
         return Followed(tags)
     if not (found := wiki_of(access, step.previous)):
         return Followed(tags, adopted(access, name))
-    wiki, own_step = access.lists.id_of(found), replace(step, previous=_shown(access.lists, found), key=None)
+    wiki = access.lists.id_of(found)
+    own_step = replace(step, previous=_shown(access.lists, found), key=None)
     try:
         new = RepositoryName.new(f"{name}{WIKI_SUFFIX}")
     except NameRefused as error:
@@ -198,7 +202,8 @@ def deleted(access: AccessState, who: Who, repository: RepoId, step: Transition)
     if not (found := wiki_of(access, step.previous)):
         return Followed(tags)
     if step.action == "trashed" and is_admin(access, who, found):
-        wiki, own_step = access.lists.id_of(found), replace(step, previous=_shown(access.lists, found), key=None)
+        wiki = access.lists.id_of(found)
+        own_step = replace(step, previous=_shown(access.lists, found), key=None)
         tags |= naming.deleted(access.updated(tags), wiki, own_step)
         return Followed(tags, (f"the wiki {found} was moved to the trash too",), wiki)
     patch, note = left_behind(access, step.previous, found)

@@ -10,14 +10,16 @@ from node.catalog.repositories import Entry, Lists
 from node.client.disk_map import DiskMap
 from node.protocol.model.ids import Oid, RefName
 
-PAGE, RECORDS_PAGE = 5000, 500
+PAGE = 5000
+RECORDS_PAGE = 500
 
 ReadBlobs = Callable[[Collection[Oid]], Mapping[Oid, bytes]]
 
 
 def lists_of(tags: Iterable[tuple[RefName, Oid]], read: ReadBlobs) -> Lists:
     """Reads the blobs one page at a time. A tag is skipped if the ``read`` callback does not return its blob."""
-    lists, rest = Lists(_Entries(Entry)), iter(tags)
+    lists = Lists(_Entries(Entry))
+    rest = iter(tags)
     while page := dict(islice(rest, PAGE)):
         blobs = read(set(page.values()))
         lists = lists.updated({tag: blobs[oid] for tag, oid in page.items() if oid in blobs})
@@ -26,7 +28,8 @@ def lists_of(tags: Iterable[tuple[RefName, Oid]], read: ReadBlobs) -> Lists:
 
 def renames_of(owners: Iterable[tuple[str, Oid]], read: ReadBlobs) -> dict[str, str]:
     """Maps each former name among these accounts and groups to the present one. Unreadable records are skipped."""
-    renames, rest = dict[str, str](), iter(owners)
+    renames = dict[str, str]()
+    rest = iter(owners)
     while page := dict(islice(rest, RECORDS_PAGE)):
         blobs = read(set(page.values()))
         for name, oid in page.items():

@@ -24,7 +24,9 @@ class _Reader(RawIOBase):
     """Reads from the socket itself, because a socket's file is unusable after a timeout. The file keeps the socket open."""
 
     def __init__(self, sock: socket, file: BufferedReader, is_alive: Callable[[], bool]) -> None:
-        self._sock, self._file, self._is_alive = sock, file, is_alive
+        self._sock = sock
+        self._file = file
+        self._is_alive = is_alive
 
     def readable(self) -> bool:
         return True

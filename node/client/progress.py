@@ -51,7 +51,8 @@ class Progress:
     """Shows at most one line of progress every ``every_s`` seconds."""
 
     def __init__(self, reporter: Reporter, every_s: float = 2.0) -> None:
-        self._reporter, self._every_s = reporter, every_s
+        self._reporter = reporter
+        self._every_s = every_s
         self._reported_at = time.monotonic()
 
     def report(self, line: str) -> None:

@@ -19,7 +19,8 @@ from node.client.writes import Outdated, redone, settled, write
 from node.protocol.model.ids import OwnerId, RepoId
 from node.protocol.model.names import check_owner
 
-PAGE, ENTRIES_PER_PAGE = 1000, 2000
+PAGE = 1000
+ENTRIES_PER_PAGE = 2000
 REQUEST_BYTES_MAX = 48 * 1024
 PIECE_BYTES_MAX = 60 * 1024
 """A longer patch of one record is split, and so no longer atomic."""
@@ -130,9 +131,12 @@ def portions(patch: Patch, existing: Mapping[str, ShownRecord]) -> Iterator[Patc
             is_full = asked + length > REQUEST_BYTES_MAX or touched + size > TOUCHED_BYTES_MAX or len(portion) >= CHANGED_MAX
             if portion and (is_full or number):
                 yield portion
-                portion, asked, touched = {}, 0, 0
+                portion = {}
+                asked = 0
+                touched = 0
             portion[name], size = each, RECORD_BYTES_MAX if number else size
-            asked, touched = asked + length, touched + size
+            asked = asked + length
+            touched = touched + size
     if portion:
         yield portion
 
@@ -150,7 +154,8 @@ def _pieces(patch: Patch | None) -> Iterator[Patch | None]:
         more = max(_length({key: value}), ENTRY_BYTES_MIN)
         if length + more > REQUEST_BYTES_MAX and piece:
             yield piece
-            piece, length = {}, 0
+            piece = {}
+            length = 0
         piece.setdefault(field, {})[key] = value
         length += more
     yield piece
@@ -181,7 +186,9 @@ def made_by(url: str, who: str) -> tuple[list[dict[str, str]], list[str]]:
         everything = records(url)
     except (CommandError, NodeSilent) as error:
         return [], [f"cannot list the tokens that {who} created for others: {error}"]
-    found, commands, renames = [], [], renames_in(everything)
+    found = []
+    commands = []
+    renames = renames_in(everything)
     for name, each in everything.items():
         if name == who:
             continue

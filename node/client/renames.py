@@ -15,7 +15,9 @@ REQUEST_S = 120.0
 
 def steps(url: str, kind: str, old: str, new: str) -> Iterator[OwnerRenamed]:
     """Repeats the request until the rename is finished, and yields each answer."""
-    command, finished, began = f"gitquorum {kind} rename {old} {new}", False, False
+    command = f"gitquorum {kind} rename {old} {new}"
+    finished = False
+    began = False
     while not finished:
         answer = write(url, "POST", f"/-/owners/{old}/rename", {"to": new}, check_with=command, timeout_s=REQUEST_S)
         is_refusal = not began and answer.status < 500
@@ -24,7 +26,8 @@ def steps(url: str, kind: str, old: str, new: str) -> Iterator[OwnerRenamed]:
                 answer, f"cannot rename {old}" if is_refusal else f"not finished (to resume: {command})", OwnerRenamed
             )
         )
-        finished, began = step["finished"], True
+        finished = step["finished"]
+        began = True
 
 
 def renames_missing_from(present: Mapping[str, ShownRecord], saved: Mapping[str, ShownRecord]) -> list[tuple[str, str, str]]:
@@ -42,7 +45,8 @@ def without_reversed(present: Mapping[str, ShownRecord], saved: Mapping[str, Sho
 
 def in_present_names(saved: Mapping[str, ShownRecord], present: Mapping[str, ShownRecord]) -> dict[str, ShownRecord]:
     """Rewrites saved records to use the names that their accounts and groups have now. Repositories keep their names."""
-    earlier, living = renames_in(saved), {name for name, record in saved.items() if record.get("kind") in ("user", "group")}
+    earlier = renames_in(saved)
+    living = {name for name, record in saved.items() if record.get("kind") in ("user", "group")}
     later = {old: new for old, new in renames_in(present).items() if not {old, new} <= living}  # those are two owners
 
     def name_of(name: str) -> str:

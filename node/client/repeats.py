@@ -16,7 +16,8 @@ class Repeats:
     """The repeats that one step has left. ``has_hope`` is asked before each, so that a hopeless step fails at once."""
 
     def __init__(self, has_hope: Callable[[], bool] = lambda: True) -> None:
-        self._has_hope, self._pauses_s = has_hope, list(PAUSES_S)
+        self._has_hope = has_hope
+        self._pauses_s = list(PAUSES_S)
 
     def again(self, reason: str, asked_s: float = 0.0) -> bool:
         """Returns whether to repeat the step. If so, it has reported the reason, and paused for at least ``asked_s``."""

@@ -236,7 +236,8 @@ class Connection:
     """A connection to one node that reopens when needed. The timeout applies to each step, not to a whole transfer."""
 
     def __init__(self, url: str, timeout_s: float, *, verify: bool = True) -> None:
-        self._url, self._http = url, connection_to(url, timeout_s, verify=verify)
+        self._url = url
+        self._http = connection_to(url, timeout_s, verify=verify)
         if timeout_s >= TIMEOUT_S:
             self._http.response_class = partial(PatientResponse, partial(_is_alive, url, verify))  # type: ignore[assignment]
 
@@ -245,7 +246,8 @@ class Connection:
         self, method: str, path: str, headers: Mapping[str, str], body: bytes | Iterable[bytes] | None = None
     ) -> Iterator["Response"]:
         """Yields the unread response, or raises ``NodeSilent``. The connection stays open if the whole body is read."""
-        http, reusable = self._http, False
+        http = self._http
+        reusable = False
         headers = {**_default_headers[-1], **headers}
         try:
             with _network_errors(self._url, sent=False):
@@ -271,8 +273,10 @@ class Response:
     """A response whose body is still to be read. Network errors raise ``NodeSilent``."""
 
     def __init__(self, url: str, response: HTTPResponse) -> None:
-        self.status, self.headers = response.status, response.headers
-        self._url, self._response = url, response
+        self.status = response.status
+        self.headers = response.headers
+        self._url = url
+        self._response = response
 
     def read(self, size: int | None = None, /) -> bytes:
         """With ``size``, a body that ends before its ``Content-Length`` only causes a short read. See ``check_complete``."""

@@ -77,7 +77,8 @@ def _plain(file: Path) -> bytes:
 
 def git_settings(url: str) -> list[tuple[str, str]]:
     """Returns git settings that point to the CA certificates. Most builds of git ignore OpenSSL's environment variables."""
-    file, folder = ca_file(url), os.environ.get("SSL_CERT_DIR")
+    file = ca_file(url)
+    folder = os.environ.get("SSL_CERT_DIR")
     if any(file == own for own, _ in _local):  # any member may have a certificate from another CA instead
         folder = folder or ssl.get_default_verify_paths().capath
         if file and (named := _named_file()):
@@ -90,7 +91,8 @@ def git_settings(url: str) -> list[tuple[str, str]]:
 
 
 def tls_context(url: str) -> ssl.SSLContext:
-    file, certificates = ca_file(url), ""
+    file = ca_file(url)
+    certificates = ""
     with suppress(CommandError, OSError, ValueError):  # if the CA file is unreadable, the system's CAs may be enough
         certificates = read_ca(file) if file else ""
     return _context(certificates)

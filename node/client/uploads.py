@@ -37,5 +37,6 @@ def _put(url: str, target: str, path: Path) -> NodeAnswer:
     with path.open("rb") as file, closing(Connection(url, SILENCE_S)) as connection:
         headers = {**authorization(url), "Content-Length": str(path.stat().st_size)}
         with connection.request("PUT", target, headers, file) as response:
-            answer, version = response.answer(), int(response.headers.get("X-Gitquorum-Version", "0"))
+            answer = response.answer()
+            version = int(response.headers.get("X-Gitquorum-Version", "0"))
             return replace(answer, body=_Uploaded(version=version)) if answer.ok else answer

@@ -12,7 +12,8 @@ def node_url(text: str) -> str:
     text = text.strip()
     try:
         parts = urlsplit(text if "://" in text else f"https://{text}")
-        host, port = (parts.hostname or "").encode("idna").decode(), parts.port
+        host = (parts.hostname or "").encode("idna").decode()
+        port = parts.port
     except ValueError:
         raise invalid from None
     if parts.scheme not in ("http", "https") or not host or " " in host or not text.isprintable():

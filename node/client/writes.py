@@ -56,7 +56,8 @@ def write(
     headers = {"Idempotency-Key": key or secrets.token_hex(16)} | ({"If-Match": f'"{basis}"'} if basis else {})
     is_keyed = (method, path) == ("POST", "/repos") and "from" not in (body or {})
     has_hope = partial(has_quorum, url)
-    repeats, doubt = Repeats(has_hope), None
+    repeats = Repeats(has_hope)
+    doubt = None
     while True:
         try:
             answer = request(url, method, path, body=body, headers=headers, timeout_s=timeout_s)

@@ -36,7 +36,8 @@ class CredentialStore:
     """
 
     def __init__(self, home: Home, *, prefers_token: bool = False) -> None:
-        self._home, self._prefers_token = home, prefers_token
+        self._home = home
+        self._prefers_token = prefers_token
         self._lock = threading.Lock()
         self._signed: dict[str, tuple[float, str]] = {}
         """Caches a pair (signing time, operator's secret) for each node."""

@@ -23,7 +23,8 @@ def unlock(
     url: NodeUrl, name: RepoName, path: Annotated[str, typer.Argument(help="As git lfs locks shows it.")], output: Output
 ) -> None:
     """Remove any user's lock. Requires a token with the admin role on the repository."""
-    locks, failed = f"/{repository_name(name)}.git/info/lfs/locks", f"{path} was not unlocked"
+    locks = f"/{repository_name(name)}.git/info/lfs/locks"
+    failed = f"{path} was not unlocked"
     found = get(url, f"{locks}?path={quote(path, errors='replace')}").require(failed, dict[str, Any])  # Git LFS defines it
     lock: dict[str, Any] | None = next((each for each in found["locks"] if each["path"] == path), None)
     if lock is None:

@@ -100,7 +100,9 @@ def as_owner_of(folder: Path) -> Iterator[None]:
     if found is None or found.st_uid == 0:
         yield
         return
-    users, groups, others = os.getresuid(), os.getresgid(), os.getgroups()
+    users = os.getresuid()
+    groups = os.getresgid()
+    others = os.getgroups()
     memberships: list[int] = []
     with suppress(KeyError):  # systemd gives the service its user's groups, such as ssl-cert
         memberships = os.getgrouplist(pwd.getpwuid(found.st_uid).pw_name, found.st_gid)

@@ -29,7 +29,8 @@ class Batcher:
         """Returns when the write may be submitted. The caller must call ``ended`` once the write has an outcome."""
         loop = asyncio.get_running_loop()
         if self._next is None:
-            batch, due_at = WriteBatch(), self._last.released_at + WAIT_S
+            batch = WriteBatch()
+            due_at = self._last.released_at + WAIT_S
             if not self._last.open or loop.time() >= due_at:
                 batch.open, batch.released_at, self._last = 1, loop.time(), batch
                 return batch
@@ -54,5 +55,7 @@ class Batcher:
             assert batch.released is not None
             assert self._timer is not None
             self._timer.cancel()
-            batch.released_at, self._last, self._next = asyncio.get_running_loop().time(), batch, None
+            batch.released_at = asyncio.get_running_loop().time()
+            self._last = batch
+            self._next = None
             batch.released.set()

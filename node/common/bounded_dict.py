@@ -30,7 +30,8 @@ class LruCache(Generic[Key, Value]):
     def __init__(self, size_max: int) -> None:
         self._entries: dict[Key, tuple[Value, int]] = {}
         """The least recently used entry comes first. A plain dictionary is much cheaper to copy than an ``OrderedDict``."""
-        self._size, self._size_max = 0, size_max
+        self._size = 0
+        self._size_max = size_max
         self._lock = threading.Lock()
 
     def get(self, key: Key) -> Value | None:
@@ -56,13 +57,15 @@ class LruCache(Generic[Key, Value]):
 
     def clear(self) -> None:
         with self._lock:
-            self._entries, self._size = {}, 0
+            self._entries = {}
+            self._size = 0
 
     def without(self, keys: Iterable[Key]) -> "LruCache[Key, Value]":
         """Returns an independent copy that lacks these keys."""
         copy = LruCache[Key, Value](self._size_max)
         with self._lock:
-            copy._entries, copy._size = self._entries.copy(), self._size
+            copy._entries = self._entries.copy()
+            copy._size = self._size
         for key in keys:
             copy._remove(key)
         return copy

@@ -19,7 +19,9 @@ class Combiner(Generic[Key, Item, Result]):
         self, run: Callable[[Key, Sequence[Item]], Awaitable[Sequence[Result | Exception]]], batch_max: int, tasks: Tasks
     ) -> None:
         """``run`` returns a result or an error for each item. If it raises an error, all items fail with it."""
-        self._run, self._batch_max, self._tasks = run, batch_max, tasks
+        self._run = run
+        self._batch_max = batch_max
+        self._tasks = tasks
         self._queues: dict[Key, deque[tuple[Item, asyncio.Future[Result]]]] = {}
 
     async def submit(self, key: Key, item: Item) -> Result:

@@ -65,7 +65,8 @@ class ConcurrencyLimiter:
         self._at_once_each = min(at_once, at_once_each)
         self._waiting_max = waiting
         self._waiting_each = max(1, waiting // 2)
-        self._wait_s, self._limit_s = wait_s, max(wait_s, limit_s)
+        self._wait_s = wait_s
+        self._limit_s = max(wait_s, limit_s)
         self._advances = advances
         self._ended_at = -math.inf
         self._ended_at_by_key: dict[RepoId, float] = {}
@@ -118,7 +119,8 @@ class ConcurrencyLimiter:
         return max(1, self._waiting_each // 2)
 
     def _waits_too_often(self, key: RepoId, client: str) -> bool:
-        waits, share = self._waiting_by_client[client], self._client_share
+        waits = self._waiting_by_client[client]
+        share = self._client_share
         if waits < share:
             return False
         here = sum(waiter.client == client for waiter in self._waiters if waiter.key == key)
@@ -135,7 +137,8 @@ class ConcurrencyLimiter:
         self._waiting_by_key[key] += 1
         self._waiting_by_client[client] += 1
         now = asyncio.get_running_loop().time
-        began_at, advanced_at = now() - waited_s, now()
+        began_at = now() - waited_s
+        advanced_at = now()
         try:
             while True:
                 give_up_at = min(advanced_at + self._wait_s, began_at + self._limit_s)
@@ -183,11 +186,13 @@ class ConcurrencyLimiter:
     def _next(self) -> _Waiter | None:
         """Returns the next waiter whose repository is below its limit."""
         fewest = min((self._by_client[client] for client in self._waiting_by_client), default=0)
-        found, least = None, math.inf
+        found = None
+        least = math.inf
         for waiter in self._waiters:
             holds = self._by_client[waiter.client]
             if holds < least and self._free(waiter.key):
-                found, least = waiter, holds
+                found = waiter
+                least = holds
                 if holds == fewest:
                     break
         return found

@@ -24,7 +24,8 @@ class Histogram:
 
     def copy(self) -> "Histogram":
         copied = Histogram()
-        copied.counts, copied.sum_s = self.counts.copy(), self.sum_s
+        copied.counts = self.counts.copy()
+        copied.sum_s = self.sum_s
         return copied
 
 

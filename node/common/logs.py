@@ -99,7 +99,8 @@ class Throttle:
         return self._lines <= LINES_PER_S
 
     def _sum_up(self) -> None:
-        left_out, self._lines = self._lines - LINES_PER_S, 0
+        left_out = self._lines - LINES_PER_S
+        self._lines = 0
         TALLY.dropped += left_out
         log.warning("lines left out", kind=self._kind, count=left_out)
 
@@ -121,7 +122,8 @@ class _Output:
                     self._bytes = _redirect(self._file)
                 while data:
                     written = os.write(sys.stderr.fileno(), data)
-                    data, self._bytes = data[written:], self._bytes + written
+                    data = data[written:]
+                    self._bytes = self._bytes + written
                     self._torn = bool(data)
             except OSError:
                 TALLY.dropped += 1

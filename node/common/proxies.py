@@ -29,7 +29,8 @@ def proxy_options(url: str, *, plain: bool = False) -> ProxyOptions:
     """Returns the arguments that send a request for ``url`` through the proxy, if one applies. Raises ``BadProxy``.
 
     Plain HTTP uses a proxy only with ``plain``. It has no tunnel, so the caller must add ``proxy_headers`` to the request."""
-    target, settings = urlsplit(url), getproxies_environment()
+    target = urlsplit(url)
+    settings = getproxies_environment()
     address = settings.get(target.scheme) if plain or target.scheme == "https" else None
     if not address or is_loopback_host(target.hostname):
         return {}

@@ -154,7 +154,8 @@ def _slow_voters(body: TransactionState) -> Iterator[tuple[float, str]]:
 
 
 def _cause(vote: TimedVote, body: TransactionState) -> str:
-    parts, node = _parts(vote, body), vote["node_id"]
+    parts = _parts(vote, body)
+    node = vote["node_id"]
     if not parts:
         return ", which reported no timing details"
     name, ms = max(parts.items(), key=lambda part: part[1])

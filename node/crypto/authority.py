@@ -23,7 +23,8 @@ from node.crypto.certificates import AUTHORITY_NAME, common_name, draft, issued_
 from node.crypto.key_files import replace_file
 from node.crypto.keys import KeyRefused
 
-CA, CA_KEY = "ca.pem", "ca.key"
+CA = "ca.pem"
+CA_KEY = "ca.key"
 AUTHORITY_DAYS = 20 * 365
 CERTIFICATE_DAYS = 820
 """macOS rejects a server certificate that is valid for more than 825 days."""
@@ -41,7 +42,8 @@ class Authority:
 
     @classmethod
     def new(cls) -> "Authority":
-        key, name = ec.generate_private_key(ec.SECP256R1()), common_name(f"{AUTHORITY_NAME} {secrets.token_hex(4)}")
+        key = ec.generate_private_key(ec.SECP256R1())
+        name = common_name(f"{AUTHORITY_NAME} {secrets.token_hex(4)}")
         return cls(draft(name, key.public_key(), name, AUTHORITY_DAYS, ca=True).sign(key, SHA256()), private_pem(key))
 
     @classmethod
@@ -125,7 +127,8 @@ def write_authorities(authorities: Sequence[Authority], certificate_file: Path, 
     authorities = [Authority(each.certificate, each.private + stored) for each in authorities]
     if absent := b"".join(each.private for each in authorities if Authority(each.certificate, stored).key is None):
         replace_file(folder / CA_KEY, stored + absent)
-    issuers, certificate = authorities[-1:] if switch else authorities, read_certificates(certificate_file)[0]
+    issuers = authorities[-1:] if switch else authorities
+    certificate = read_certificates(certificate_file)[0]
     if not any(each.has_issued(certificate) for each in issuers):
         issuers[0].issue(names_in(certificate), certificate_file, key_file)
     replace_file(folder / CA, b"".join(each.certificate.public_bytes(Encoding.PEM) for each in authorities), public=True)

@@ -84,7 +84,8 @@ class HostKeys:
         """Reloads the file if it has changed. Returns whether the keys have changed."""
         if (seen := state_of(self._path)) == self._seen:
             return False
-        self._seen, before = seen, self.public
+        self._seen = seen
+        before = self.public
         try:
             self._install(read_host_keys(self._path))
         except KeyRefused as refused:

@@ -19,7 +19,8 @@ from node.crypto.keys import KeyRefused, decrypt, encrypt, read_public, verify_b
 PREFIX = "gqi_"
 SKEW_S_MAX = 60
 """The largest difference between the clocks of a new machine and of its inviter."""
-_REQUEST, _WELCOME = b"gitquorum-join-v1\n", b"gitquorum-welcome-v1\n"
+_REQUEST = b"gitquorum-join-v1\n"
+_WELCOME = b"gitquorum-welcome-v1\n"
 
 
 class JoinRequest(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -91,7 +92,8 @@ class InvitationText(msgspec.Struct, frozen=True, array_like=True):
 
     def open(self, request: JoinRequest, answer: bytes, private: Ed25519PrivateKey) -> Welcome:
         """Decrypts the answer. Raises ``KeyRefused`` unless the inviter signed the answer for this request."""
-        signature, box = answer[:crypto_sign_BYTES], answer[crypto_sign_BYTES:]
+        signature = answer[:crypto_sign_BYTES]
+        box = answer[crypto_sign_BYTES:]
         if not verify_by(map(read_public, self.inviter_keys), _WELCOME + request.signature + box, signature):
             raise KeyRefused(f"the answer from {self.inviter_url} is not signed by the node that made the invitation")
         return msgspec.json.decode(decrypt(box, private), type=Welcome)

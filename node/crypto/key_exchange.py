@@ -17,7 +17,8 @@ from node.crypto.keys import KeyRefused, decrypt, encrypt, read_public, verify_b
 from node.crypto.shared_keys import Holding, Kind
 
 PATH = "/-/keys"
-_REQUEST, _ANSWER = b"gitquorum-keys-request-v1\n", b"gitquorum-keys-answer-v1\n"
+_REQUEST = b"gitquorum-keys-request-v1\n"
+_ANSWER = b"gitquorum-keys-answer-v1\n"
 
 Sign = Callable[[bytes], bytes]
 
@@ -67,7 +68,8 @@ class KeyAnswer(msgspec.Struct, frozen=True):
     @classmethod
     def open(cls, sealed: bytes, request: KeyRequest, public_keys: Iterable[str], private: Ed25519PrivateKey) -> "KeyAnswer":
         """Decrypts the answer. Raises ``KeyRefused`` unless one of ``public_keys`` signed it for this request."""
-        signature, box = sealed[:crypto_sign_BYTES], sealed[crypto_sign_BYTES:]
+        signature = sealed[:crypto_sign_BYTES]
+        box = sealed[crypto_sign_BYTES:]
         if not verify_by(map(read_public, public_keys), _ANSWER + request.signature + box, signature):
             raise KeyRefused(f"the answer is not signed by {request.recipient}")
         return msgspec.json.decode(decrypt(box, private), type=cls)

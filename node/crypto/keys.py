@@ -48,7 +48,8 @@ class Keyring:
         public: Mapping[NodeId, Sequence[str]],
         retired: Mapping[NodeId, Sequence[str]] = MappingProxyType({}),
     ) -> None:
-        self.node, self.private = node, private
+        self.node = node
+        self.private = private
         _, self._secret = crypto_sign_seed_keypair(private.private_bytes(Encoding.Raw, PrivateFormat.Raw, NoEncryption()))
         self.set_keys(public, retired)
         if public_text(private) not in public.get(node, ()):
@@ -134,7 +135,8 @@ def read_secret(path: Path, advice: str) -> bytes:
     """Reads a private file. ``advice`` tells the user what to do if it is missing. Raises ``KeyRefused``."""
     try:
         with path.open("rb") as file:
-            mode, content = path.stat().st_mode, read_limited(file, path)
+            mode = path.stat().st_mode
+            content = read_limited(file, path)
     except InvalidFile as error:
         raise KeyRefused(str(error)) from error
     except FileNotFoundError as error:

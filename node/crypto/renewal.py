@@ -32,7 +32,8 @@ def repair_pair(certificate_file: Path, key_file: Path) -> bool:
     """Certifies the key in ``key_file`` if a crash left it beside the previous certificate, which can happen when the CA
     changes. Returns whether it did. Errors are ignored, because loading the pair reports them."""
     with suppress(KeyRefused, OSError, ValueError), locked(certificate_file.parent):
-        certificate, key = read_certificates(certificate_file)[0], read_tls_key(key_file)
+        certificate = read_certificates(certificate_file)[0]
+        key = read_tls_key(key_file)
         if (
             key
             and key.public_key() != certificate.public_key()

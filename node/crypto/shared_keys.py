@@ -122,7 +122,8 @@ class KeyFiles:
             write_authorities([Authority.decode(each) for each in secrets], *self.tls, switch=change.switch)
 
     def _holding(self, kind: Kind) -> Holding:
-        path, in_use = self.path(kind), kind not in self.unused
+        path = self.path(kind)
+        in_use = kind not in self.unused
         obstacle = _PEERS_NEED_CA if kind == "ca" and self.peers_need_ca else ""
         try:
             return Holding(tuple(_read(kind, path)) if os.path.lexists(path) else (), "", in_use, obstacle)

@@ -44,7 +44,8 @@ class ServerCertificate:
 
     def __init__(self, certificate: Path, key: Path) -> None:
         """Raises ``CertificateRefused``."""
-        self._certificate, self._key = certificate, key
+        self._certificate = certificate
+        self._key = key
         self._seen = self._state()
         self._context, self._validity = self._load()
         self._refusal = ""
@@ -93,7 +94,8 @@ class ServerCertificate:
         seen = self._state()
         if seen == self._seen:
             return
-        self._seen, before = seen, self._validity.certificate
+        self._seen = seen
+        before = self._validity.certificate
         try:
             self._context, self._validity = self._load()
         except CertificateRefused as refused:
@@ -152,7 +154,8 @@ def piped(content: bytes) -> Iterator[Path | None]:
 def unverified_context() -> ssl.SSLContext:
     """Returns a TLS context that skips certificate checks. Use it only for signed messages that are public or encrypted."""
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-    context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
+    context.check_hostname = False
+    context.verify_mode = ssl.CERT_NONE
     return context
 
 

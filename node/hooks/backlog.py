@@ -65,7 +65,9 @@ class Backlog:
     """One hook's queue on one node. All voters queue a changed repository, because any voter may have to send its event."""
 
     def __init__(self, name: str, hook: Hook) -> None:
-        self.name, self.hook, self.id = name, hook, id_of(name, hook)
+        self.name = name
+        self.hook = hook
+        self.id = id_of(name, hook)
         self.waiting: dict[RepoId, Waiting] = {}
         """The queued repositories, oldest first."""
         self.sending: set[RepoId] = set()
@@ -93,7 +95,8 @@ class Backlog:
 
     def moved(self, repository: RepoId, version: int, copy: Copy, now: float) -> None:
         waiting = self.waiting.setdefault(repository, Waiting(version, copy, now))
-        waiting.version, waiting.copy = version, copy
+        waiting.version = version
+        waiting.copy = copy
 
     def seen(self, repository: RepoId, version: int, now: float) -> None:
         """Records that some node has handled all events up to this version."""
@@ -142,7 +145,8 @@ class Backlog:
         return turn
 
     def accepted(self) -> None:
-        self._failing, self._away = None, False
+        self._failing = None
+        self._away = False
 
     def refused(self, repository: RepoId, reason: str, now: float) -> None:
         """Records that the receiver did not accept an event."""
@@ -156,4 +160,5 @@ class Backlog:
         """Records a failure that pauses only this repository."""
         if waiting := self.waiting.get(repository):
             waiting.failing = Failing(waiting.failing.first_at if waiting.failing else now, now)
-        self.trouble, self._troubled = reason, repository
+        self.trouble = reason
+        self._troubled = repository

@@ -45,7 +45,8 @@ class Cursors:
     async def merge(self, cursors: Collection[HookCursor]) -> list[HookCursor]:
         """Returns the cursors that have advanced."""
         async with self._turn:
-            known, risen = await self._read([key_of(cursor) for cursor in cursors]), []
+            known = await self._read([key_of(cursor) for cursor in cursors])
+            risen = []
             for cursor in cursors:
                 if (new := higher(known[key := key_of(cursor)], cursor)) != known[key]:
                     self._unsaved[key] = known[key] = new
@@ -57,12 +58,14 @@ class Cursors:
             if self._unsaved:
                 with self._logged():
                     await self._file.save(list(self._unsaved.values()))
-                    self._unsaved, self._failing = {}, False
+                    self._unsaved = {}
+                    self._failing = False
 
     async def prune(self, exists: Callable[[str], bool]) -> bool:
         """Deletes the cursors of removed hooks, from where the last call ended. Returns whether more hooks remain."""
         async with self._turn:
-            after, self._pruned = self._pruned, ""
+            after = self._pruned
+            self._pruned = ""
             with self._logged():
                 hooks = await self._file.hooks(after, PRUNED_MAX)
                 if removed := [hook for hook in hooks if not exists(hook)]:

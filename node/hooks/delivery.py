@@ -79,7 +79,9 @@ class Delivery:
     ) -> None:
         self.results = Counter({"ok": 0, "failed": 0})
         """Event counts by result, excluding test events."""
-        self._config, self._storage, self._cluster = env.config, storage, cluster
+        self._config = env.config
+        self._storage = storage
+        self._cluster = cluster
         self._replicas = replicas
         self._access = access
         self._edges = edges
@@ -130,7 +132,8 @@ class Delivery:
         start = taken or await past.version_at(hook.since, version)
         if start >= version or not self._may_read(hook, repository, version):
             return None
-        listing, is_foreign = self._cluster.catalog.get(repository), partial(self._is_foreign, hook, repository, taken > 0)
+        listing = self._cluster.catalog.get(repository)
+        is_foreign = partial(self._is_foreign, hook, repository, taken > 0)
         if listing and listing.last and listing.pending and is_foreign(listing.last.previous):
             raise Superseded  # the history may not contain the repository's change of owner yet
         register = await self._reader.linearizable(await self._replicas.get(repository))
@@ -148,7 +151,9 @@ class Delivery:
         if not self._cluster.catalog.lists.is_live(repository):
             if hook.format == "github" or not await self._reports_deletion(past, repository, moved):
                 return None  # the pushes that are still waiting are sent if the repository leaves the trash
-            moved.exists, moved.refs, moved.changes_left_out = False, {}, 0
+            moved.exists = False
+            moved.refs = {}
+            moved.changes_left_out = 0
         if self._access.state.hook(name) != hook:
             raise Superseded
         if not (moved.is_event or hook.refs) or not self._may_read(hook, repository, 0 if register.exists else deleted_at):
@@ -157,7 +162,8 @@ class Delivery:
             return DeliveryResult(Reception(204, "there was nothing to send"), version - moved.changes_left_out)
         if hook.format == "github":  # GitHub's format cannot report that changes were omitted, so a later event sends them
             return DeliveryResult(await self._send_each_ref(name, hook, register, moved), version - moved.changes_left_out)
-        shown, url = self._cluster.catalog.lists.shown(register), self._config.client_url
+        shown = self._cluster.catalog.lists.shown(register)
+        url = self._config.client_url
         body = (
             slack.message(slack.line(moved, shown, url))
             if hook.format == "slack"
@@ -194,7 +200,8 @@ class Delivery:
         owner's repositories.
         """
         access = self._access
-        name, owner = self._cluster.catalog.name_of(repository).lower(), previous.lower().partition("/")[0]
+        name = self._cluster.catalog.name_of(repository).lower()
+        owner = previous.lower().partition("/")[0]
         owner = access.state.present_owner(owner)
         is_same_owner = owner == access.state.present_owner(name.partition("/")[0])
         if is_same_owner or not set(hook.repos).isdisjoint((*patterns_of(previous.lower()), f"{owner}/*")):
@@ -210,13 +217,16 @@ class Delivery:
 
     async def _send_each_ref(self, name: str, hook: Hook, register: Register, moved: Movement) -> Reception:
         """Sends a GitHub event for each branch and tag, starting with the default branch. Stops at the first failure."""
-        config, key, head = self._config, register.repository, register.head
+        config = self._config
+        key = register.repository
+        head = register.head
         refs = (ref for ref, (old, new) in moved.refs.items() if old != new and ref.startswith(("refs/heads/", "refs/tags/")))
         reception = Reception(204, "there was nothing to send")
         has_tags = any(ref.startswith("refs/tags/") for ref in moved.refs)
         branch_at = await offloaded(register.refs, partial(github.branches_by_tip, register)) if has_tags else {}
         for ref in heapq.nsmallest(NAMES_MAX, refs, key=lambda ref: (ref != head, ref)):
-            (old, new), (pusher, at_ms) = moved.refs[ref], moved.last[ref]
+            old, new = moved.refs[ref]
+            pusher, at_ms = moved.last[ref]
             event = f"{key} {moved.start} {ref} {new} {at_ms}"
             if (id_of(name, hook), event) in self._delivered:
                 continue

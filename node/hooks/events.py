@@ -68,7 +68,8 @@ class Movement:
     def _label(self, event: Event) -> None:
         """Applies a change's label, such as ``trashed``. Ignores ``erased``, because the subsequent deletion is reported."""
         if event.action == "trashed":
-            self.exists, self.trashed = False, True
+            self.exists = False
+            self.trashed = True
         elif event.action != "erased":
             self.exists, self.created, self.previous = True, True, self.previous or event.previous
 
@@ -114,7 +115,9 @@ class EventHistory:
 
     async def _search(self, at_ms: int, newest: int) -> int:
         """Finds the last version requested before ``at_ms``. Most repositories are idle, so ``newest`` is tried first."""
-        low, high, tried = 0, newest, newest
+        low = 0
+        high = newest
+        tried = newest
         while low < high:
             (change,) = await self._page(tried - 1, 1)
             low, high = (tried, high) if _requested_ms(change) < at_ms else (low, tried - 1)
@@ -136,7 +139,8 @@ class EventHistory:
         def is_reported(ref: str) -> bool:
             return not ref.startswith(HIDDEN_PREFIX) and (not refs or bool(matches(ref)))
 
-        moved, updates = Movement(start, end, deleted=start < deleted_at), 0
+        moved = Movement(start, end, deleted=start < deleted_at)
+        updates = 0
         after = end - 1 if deleted_at == end else max(start, deleted_at)
         async for change in self._changes(after, min(end, after + CHANGES_MAX)):
             moved.apply(change, is_reported)

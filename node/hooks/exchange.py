@@ -35,8 +35,12 @@ class Exchange:
     def __init__(
         self, env: Environment, peers: Peers, levels: LevelStore, cursors: Cursors, backlogs: Backlogs, pauses: Pauses
     ) -> None:
-        self._env, self._peers, self._levels = env, peers, levels
-        self._cursors, self._backlogs, self._pauses = cursors, backlogs, pauses
+        self._env = env
+        self._peers = peers
+        self._levels = levels
+        self._cursors = cursors
+        self._backlogs = backlogs
+        self._pauses = pauses
         self._log = CursorLog()
         self._logged: AccessState | None = None
         self._next: dict[NodeId, HookCursors] = {}
@@ -59,7 +63,8 @@ class Exchange:
         """Keeps the log for as long as the cluster needs it. Returns whether the log is in use, and a hook has changed."""
         if not self.uses_log:
             if self._logged is not None:
-                self._log, self._logged = CursorLog(), None
+                self._log = CursorLog()
+                self._logged = None
             return False
         changed = access is not self._logged and await self._log.follow(dict(access.hooks), self._cursors)
         self._logged = access

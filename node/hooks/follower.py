@@ -43,9 +43,12 @@ class Follower:
         cursors: Cursors,
         backlogs: Backlogs,
     ) -> None:
-        self._env, self._journal, self._catalog = env, journal, cluster.catalog
+        self._env = env
+        self._journal = journal
+        self._catalog = cluster.catalog
         self._access = access
-        self._cursors, self._backlogs = cursors, backlogs
+        self._cursors = cursors
+        self._backlogs = backlogs
         self._incarnation = self._sequence = 0
         """The journal's incarnation and the last sequence number read. A rejoin reuses sequence numbers, so both are needed."""
         self._reads = deque[tuple[int, int]](maxlen=READS_MAX)
@@ -59,7 +62,8 @@ class Follower:
 
     async def resume(self) -> None:
         """Continues from the stored checkpoint, unless it belongs to another journal or to a later state of this one."""
-        identity, newest = self._journal.identity, self._journal.sequence
+        identity = self._journal.identity
+        newest = self._journal.sequence
         self._saved = saved = await self._cursors.checkpoint()
         if saved and (saved.journal, saved.incarnation) == (identity.journal, identity.incarnation):
             self._incarnation, self._sequence = saved.incarnation, saved.sequence if saved.sequence <= newest else 0
@@ -74,7 +78,8 @@ class Follower:
             self._saved = checkpoint
 
     def begin_again(self) -> None:
-        self._sequence, self._tags = 0, None
+        self._sequence = 0
+        self._tags = None
         self._reads.clear()
 
     def asked(self, waiting: Iterable[tuple[str, RepoId, int]]) -> None:
@@ -96,13 +101,16 @@ class Follower:
             await self._catalog.refresh()  # the records must be as recent as these rows; a later rename adds its own row
             self._unreadable |= bool(self._access.state.unreadable)
             await self._queue([(row, self._hooks_of(row)) for row in rows], self._sequence)
-            self._sequence, more = sequence, len(rows) == PAGE
+            self._sequence = sequence
+            more = len(rows) == PAGE
             self._reads.append((self._env.clock.wall_ms(), sequence))
         await self._queue_asked()
 
     def _rewind(self) -> None:
         """Goes back to the creation time of each hook that has appeared since the last call."""
-        access, old, new = self._access.state, self._tags, self._access.refs
+        access = self._access.state
+        old = self._tags
+        new = self._access.refs
         if (self._unreadable and not access.unreadable) or (old is not None and type(old) is not type(new)):
             self._unreadable = False
             self.begin_again()

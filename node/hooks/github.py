@@ -102,8 +102,10 @@ def ping(config: Config, hook_id: str, hook: Hook) -> Json:
 
 
 def repository(config: Config, key: str, name: str, head: RefName, access: AccessState, pushed_at_s: int) -> Json:
-    url, api = f"{config.client_url}/{name}", f"{config.client_url}/api/v3/repos/{name}"
-    (login, _, short), settings = name.partition("/"), access.repository(key)
+    url = f"{config.client_url}/{name}"
+    api = f"{config.client_url}/api/v3/repos/{name}"
+    login, _, short = name.partition("/")
+    settings = access.repository(key)
     return {
         "id": number_of(key),
         "node_id": f"R_{number_of(key)}",

@@ -59,11 +59,13 @@ class Sender:
     ) -> None:
         self.delivery = Delivery(env, storage, cluster, replicas, access, edges)
         self.backlogs = Backlogs()
-        self._cursors, self._pauses = Cursors(edges.file), Pauses()
+        self._cursors = Cursors(edges.file)
+        self._pauses = Pauses()
         self.exchange = Exchange(env, cluster.peers, storage.journal.levels, self._cursors, self.backlogs, self._pauses)
         self._follower = Follower(env, storage.journal, cluster, access, self._cursors, self.backlogs)
         self._records_changed = records_changed
-        self._env, self._cluster = env, cluster
+        self._env = env
+        self._cluster = cluster
         self._replicas = replicas
         self._access = access
         self._receivers = edges.receivers
@@ -204,7 +206,8 @@ class Sender:
     def _questions(self, examined: Mapping[Backlog, list[RepoId]], alive: frozenset[NodeId]) -> dict[NodeId, HookCursors]:
         """Asks for each event's cursor. In a large cluster, only the repository's voters are asked, and its former voters, who
         may have delivered the event. While a hook is paused, all peers are asked, because a test through any node ends that."""
-        events, hooks = defaultdict[NodeId, list[tuple[str, RepoId, int]]](list), defaultdict[NodeId, set[str]](set)
+        events = defaultdict[NodeId, list[tuple[str, RepoId, int]]](list)
+        hooks = defaultdict[NodeId, set[str]](set)
         large = self._cluster.peers.heartbeats.large
         for backlog, repositories in examined.items():
             for repository in repositories:
@@ -219,7 +222,8 @@ class Sender:
     def _due(
         self, examined: Mapping[Backlog, list[RepoId]], alive: frozenset[NodeId], answered: Collection[NodeId]
     ) -> dict[Backlog, list[tuple[RepoId, int]]]:
-        mine, now = partial(self._is_mine, alive, answered), self._env.clock.now()
+        mine = partial(self._is_mine, alive, answered)
+        now = self._env.clock.now()
         free = (each for each in examined if not self.paused(each.id) and not self.delivery.obstacle(each.hook))
         return {backlog: turns for backlog in free if (turns := backlog.due(examined[backlog], mine, now))}
 

@@ -41,7 +41,8 @@ def redirects_in(local: LocalRepository, refs: Mapping[str, str], head: str | No
 
 def warnings_about(redirects: Mapping[Redirect, list[str]], clone_url: str) -> list[str]:
     """Returns advice for each setting that points somewhere other than ``clone_url``."""
-    endpoint, found = f"{clone_url}/info/lfs", []
+    endpoint = f"{clone_url}/info/lfs"
+    found = []
     for redirect, refs in redirects.items():
         if shown(redirect.url).rstrip("/").lower() != endpoint.lower():
             where = refs[0] + (f" and {counted(len(refs) - 1, 'other ref')}" if len(refs) > 1 else "")

@@ -34,7 +34,8 @@ def plan(
     is_ancestor: Callable[[str, str], bool],
 ) -> Plan:
     """``there`` is the source's refs, and ``here`` is the cluster's refs. ``is_imported`` tests if the import covers a ref."""
-    found, extra = Plan(), here.keys() - there.keys()
+    found = Plan()
+    extra = here.keys() - there.keys()
     clashing = {ref for ref in extra if any(folder in there for folder in _folders(ref))}
     blocked = {folder for ref in clashing for folder in _folders(ref)}
     for ref in there:

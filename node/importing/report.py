@@ -42,7 +42,8 @@ class Report:
                 return f"{self.repo_id} is {'unchanged' if self.problem else 'up to date'}"
             uploaded = f", {counted(self.uploaded, 'large file')} uploaded" if self.uploaded else ""
             return f"updated {self.repo_id}: {counted(self.written, 'ref')} written, {self.deleted:,} deleted{uploaded}"
-        counts, files = self._counts(), self.large_files - len(self.missing_files)
+        counts = self._counts()
+        files = self.large_files - len(self.missing_files)
         told = f"imported {self.repo_id}: {counted(counts['heads'], 'branch', 'branches')}, {counted(counts['tags'], 'tag')}"
         told += f", {counted(counts['notes'], 'note')}"
         told += f", {counted(counts['other_refs'], 'other ref')}" if counts["other_refs"] else ""

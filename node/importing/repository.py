@@ -109,9 +109,15 @@ def _prepared(url: str, job: Job, reporter: Reporter) -> Iterator["_Import"]:
 
 class _Import:
     def __init__(self, url: str, job: Job, source: Remote, folder: Workspace, reporter: Reporter) -> None:
-        self._url, self._job, self._source, self._folder, self._reporter = url, job, source, folder, reporter
-        self._name, self._repository = job.name, repository_name(job.name)
-        self._path, self._check_with = path_of(self._repository), f"gitquorum repo show {job.name}"
+        self._url = url
+        self._job = job
+        self._source = source
+        self._folder = folder
+        self._reporter = reporter
+        self._name = job.name
+        self._repository = repository_name(job.name)
+        self._path = path_of(self._repository)
+        self._check_with = f"gitquorum repo show {job.name}"
         self._local = LocalRepository(folder.copy)
         self._created_version: int | None = None
         """The version at which this run created the repository."""
@@ -181,7 +187,8 @@ class _Import:
         return here
 
     def _transfer(self, selection: Selection, head: str | None, here: Mapping[str, str]) -> Report:
-        job, left_out = self._job, selection.left_out
+        job = self._job
+        left_out = selection.left_out
         live = bool(here) and self._earlier is None
         with nullcontext() if live else self._marked_if_slow():
             there = self._download_checked(selection, here)
@@ -194,7 +201,8 @@ class _Import:
             elif there:
                 head = None
                 left_out.append("HEAD: it names no imported branch, so the node chooses the default branch")
-            pointers, redirects = pointers_in(self._local, there.values()), redirects_in(self._local, there, head)
+            pointers = pointers_in(self._local, there.values())
+            redirects = redirects_in(self._local, there, head)
             absent = absent_from(self._url, self._name, pointers)
             files, reason = self._collect(absent, [each.url for each in redirects])
         if not live and (files or self._local.packed_bytes() > QUICK_BYTES):
@@ -217,7 +225,8 @@ class _Import:
         left_out += (f"large file {line}: {reason}" for line in missing)
         if missing and not job.missing_files:
             problem = f"{self._name} lacks {counted(len(missing), 'large file')}; run the command again"
-        about, warnings = job.about, warnings_about(redirects, clone_url(job.client_url or self._url, self._name))
+        about = job.about
+        warnings = warnings_about(redirects, clone_url(job.client_url or self._url, self._name))
         most = ABOUT_MAX if Feature.LONG_DESCRIPTIONS.allowed_at(self._limits.get("level", LOWEST)) else SHORT_ABOUT_MAX
         if about and len(about) > most:
             about = f"{about[: most - 1]}…"

@@ -47,7 +47,9 @@ class Selection:
 
 def select(listing: str, level: int, *, skip_invalid: bool) -> Selection:
     """Selects the refs to import at the cluster's ``level``. Raises ``CommandError`` if the source cannot be imported."""
-    selection, skipped, invalid = Selection(level), Counter[tuple[str, str]](), []
+    selection = Selection(level)
+    skipped = Counter[tuple[str, str]]()
+    invalid = []
     for value, _, ref in (line.partition("\t") for line in listing.split("\n")):
         if not ref.startswith("refs/") or ref.endswith("^{}"):
             continue

@@ -100,7 +100,8 @@ class Remote:
 
 def branch_in(listing: str) -> str | None:
     """Returns the default branch from ``git ls-remote --symref`` output. Falls back to a branch that matches HEAD's commit."""
-    refs, pointed = {}, None
+    refs = {}
+    pointed = None
     for line in filter(None, listing.split("\n")):
         value, _, ref = line.partition("\t")
         if value.startswith("ref: ") and ref == "HEAD":

@@ -35,7 +35,8 @@ log = structlog.get_logger()
 
 class AddressFinder:
     def __init__(self, cluster: ClusterView, keeper: NodeListKeeper, probe: Probe) -> None:
-        self._cluster, self._nodes = cluster, cluster.nodes
+        self._cluster = cluster
+        self._nodes = cluster.nodes
         self._keeper = keeper
         self._probe = probe
         self._sought: set[NodeId] = set()
@@ -73,7 +74,8 @@ class AddressFinder:
 
     async def _look_for(self, node: NodeId) -> None:
         """Asks the address in use last, because a peer that has just restarted may answer at both."""
-        record, url = self._nodes.records[node], self._nodes.other_urls.get(node)
+        record = self._nodes.records[node]
+        url = self._nodes.other_urls.get(node)
         if url is None or not await self._answers(node, replace(record, url=url)) or await self._answers(node, record):
             return
         if self._nodes.records[node] == record:
@@ -83,7 +85,8 @@ class AddressFinder:
         """Whether the peer itself answers. A copy of it, left behind at a former address, has the same key and cluster ID, but
         its list of nodes lacks the move."""
         with suppress(TransportError, RecordRefused):
-            pong, own = await self._probe(node, record), self._nodes.current
+            pong = await self._probe(node, record)
+            own = self._nodes.current
             if is_foreign(self._cluster, pong) or pong.nodes_version < own.version:
                 return False
             known = decode_nodes(pong.nodes).nodes.get(node)

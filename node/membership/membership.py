@@ -88,7 +88,10 @@ class Membership:
         self._identity = cluster.peers.identity
         self._grace_s = grace_s
         self._grace_ends_at = math.inf
-        self._env, self._storage, self._cluster, self._activity = env, storage, cluster, activity
+        self._env = env
+        self._storage = storage
+        self._cluster = cluster
+        self._activity = activity
         self.upgrade = Upgrade(env, storage, cluster)
         self._seen = cluster.peers.epochs
         self._replicas = replicas
@@ -237,7 +240,8 @@ class Membership:
         await self._identity.save()
         if self._epochs.member_record.state is MemberState.REJOINING:
             self._begin(None)
-        ping, pongs = self._cluster.peers.heartbeats.ping, await self._hello_all()
+        ping = self._cluster.peers.heartbeats.ping
+        pongs = await self._hello_all()
         unreached = tuple(peer for peer in self._others if not pongs.get(peer))
         if unreached and self._epochs.member_record.state is MemberState.MEMBER:
             relays = (peer for peer, pong in pongs.items() if pong and pong.levels.allows(Feature.RELAYED_EPOCHS))
@@ -262,7 +266,8 @@ class Membership:
             await asyncio.sleep(left_s)
 
     async def _hello_all(self, timeout_s: float = HELLO_S) -> dict[NodeId, Pong | None]:
-        ping, peers = self._cluster.peers.heartbeats.ping, self._others
+        ping = self._cluster.peers.heartbeats.ping
+        peers = self._others
         pongs = await asyncio.gather(*(self._hello(peer, ping(peer), timeout_s) for peer in peers))
         return dict(zip(peers, pongs, strict=True))
 
@@ -425,7 +430,8 @@ class Membership:
 
     def plan(self, sources: frozenset[NodeId], *, accept_loss: bool) -> str:
         """Describes what ``rejoin_from`` would do. Raises ``RejoinRefused``."""
-        me, state = self._env.config.me, self._epochs.member_record.state
+        me = self._env.config.me
+        state = self._epochs.member_record.state
         if self._stopped:
             raise RejoinRefused(self._stop_reason)
         if gone := self._storage.journal.gone:
@@ -444,7 +450,8 @@ class Membership:
         if member:
             return self._plan_rest(sources, accept_loss=accept_loss)
         members = grantors(self._cluster.nodes)
-        majority, voters = members.majority, len(members.nodes)
+        majority = members.majority
+        voters = len(members.nodes)
         if len(sources) >= majority and not (accept_loss and self._cluster.nodes.from_list):  # a majority may include no voter
             raise RejoinRefused("the given nodes are a majority, so this node will rejoin automatically once they answer")
         if not accept_loss:
@@ -525,7 +532,8 @@ class Membership:
                 self._obstacle = ""
             else:
                 break
-        self._rejoined, self.restorer.sources = not joining, sources
+        self._rejoined = not joining
+        self.restorer.sources = sources
         self._rejoining = self._task = None
         if self._cluster.nodes.current.grown:  # the saved epoch may belong to the lost journal
             self._tasks.spawn(self._identity.record_growth())

@@ -27,7 +27,8 @@ from node.protocol.recovery.epochs import MemberState
 from node.replica.parts import ClusterView, Environment
 
 ANSWER_S = 2.0
-CHECK_S, JOINING_CHECK_S = 5.0, 0.5
+CHECK_S = 5.0
+JOINING_CHECK_S = 0.5
 
 log = structlog.get_logger()
 
@@ -40,7 +41,9 @@ class Writer(Protocol):
 
 class NodeListKeeper:
     def __init__(self, env: Environment, fence: Fence, cluster: ClusterView, writer: Writer) -> None:
-        self._env, self._fence, self._cluster = env, fence, cluster
+        self._env = env
+        self._fence = fence
+        self._cluster = cluster
         self._nodes = cluster.nodes
         self._writer = writer
         self._silent_since: dict[NodeId, float] = {}
@@ -82,7 +85,8 @@ class NodeListKeeper:
 
     async def survey(self) -> dict[NodeId, Pong]:
         """Pings all peers now, and returns the replies. Peers that do not answer are omitted."""
-        peers, pongs = self._cluster.peers, {}
+        peers = self._cluster.peers
+        pongs = {}
 
         async def query(peer: NodeId) -> None:
             with suppress(TransportError):
@@ -129,7 +133,8 @@ class NodeListKeeper:
                     await self._changed.wait()
 
     async def _check_peers(self) -> None:
-        current, now = self._nodes.current, self._env.clock.now()
+        current = self._nodes.current
+        now = self._env.clock.now()
         heard = self._cluster.peers.heartbeats.heard
         # No node is marked as gone if all peers, or all nodes in its region, are silent. That suggests a network partition.
         reached = {current.region_of(node) for node in (*heard, self._env.config.me)} if heard else ()
@@ -152,7 +157,8 @@ class NodeListKeeper:
         """Copies this node's rotated keys from ``members`` to the node list, because some peers' settings omit this node.
         Also commits the keys that were replaced while there was no majority (I8)."""
         me = self._env.config.me
-        listed, own = self._nodes.current.nodes.get(me), self._nodes.records[me]
+        listed = self._nodes.current.nodes.get(me)
+        own = self._nodes.records[me]
         if listed is not None and listed.public_keys and listed != (wanted := replace(own, url=listed.url)):
             await self.change(SYSTEM, lambda now: node_edits.update(now, me, wanted) if now.nodes.get(me) == listed else now)
         elif self._blob and (stored := decode_nodes(self._blob)).with_new_keys_of(self._nodes.current) != stored:

@@ -41,7 +41,8 @@ async def report_missing_packs(config: Config, storage: Storage, nodes: Nodes) -
 
 
 async def _round(config: Config, storage: Storage, found: set[RepoId]) -> bool:
-    before, after = len(found), ""
+    before = len(found)
+    after = ""
     while page := await storage.journal.integrity.keys(after, KEYS_PAGE):
         for repository in page:
             if repository in found or storage.fence.unrestored(repository):

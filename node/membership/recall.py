@@ -27,7 +27,8 @@ async def recall(
     config: Config, epochs: Epochs, data: NodeFolder, key: NodeFolder, now_ms: int
 ) -> tuple[Nodes, ClusterIdentity]:
     """Marks the journal as rejoining if it has lost data. Raises ``StorageError``."""
-    (record, nodes), (key_record, key_nodes) = await data.load(), await key.load()
+    record, nodes = await data.load()
+    key_record, key_nodes = await key.load()
     own = epochs.member_record.founders or (record.founders if record else ())
     if record and foreign(own, record.founders):
         record = nodes = None
@@ -37,7 +38,8 @@ async def recall(
         key_record = key_nodes = None
         await _drop_list(key)
     founders = own or (key_record.founders if key_record else ())
-    known, state = _merged(record, key_record), epochs.member_record.state
+    known = _merged(record, key_record)
+    state = epochs.member_record.state
     if state is MemberState.NEW and not epochs.member_record.founders and (record or key_record):
         await epochs.mark_rejoining((Reason.EMPTIED if founders else Reason.RESET).sentence(cluster_id(founders)), now_ms)
     elif state is MemberState.MEMBER and _lacks_growth(config, epochs.epoch, known.grown_at, nodes, key_nodes):
@@ -64,7 +66,8 @@ async def recall(
 
 def _merged(record: FoundingRecord | None, key_record: FoundingRecord | None) -> FoundingRecord:
     """Merges two founding records. The copy in the key folder is the newer one, unless that folder is read-only."""
-    first, second = record or FoundingRecord(), key_record or FoundingRecord()
+    first = record or FoundingRecord()
+    second = key_record or FoundingRecord()
     grown_at = second.grown_at.later(first.grown_at) if second.grown_at else first.grown_at
     return FoundingRecord((), {**first.vouchers, **second.vouchers}, grown_at, first.wanted_id)
 

@@ -42,7 +42,8 @@ async def survey(
     Raises:
         StorageError: the sources' records of other nodes could not be stored.
     """
-    me, question = config.me, AcceptorRecords(incarnation, "", repositories=tuple(first_voters))
+    me = config.me
+    question = AcceptorRecords(incarnation, "", repositories=tuple(first_voters))
     pages: dict[NodeId, AcceptorPage] = {}
 
     async def query(node: NodeId) -> None:

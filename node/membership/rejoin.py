@@ -63,7 +63,10 @@ class Rejoining:
         sources: frozenset[NodeId] | None = None,
     ) -> None:
         """The ``known`` callback returns this node's newest incarnation, according to the peers' heartbeats."""
-        self._env, self._storage, self._cluster, self._activity = env, storage, cluster, activity
+        self._env = env
+        self._storage = storage
+        self._cluster = cluster
+        self._activity = activity
         self._seen = cluster.peers.epochs
         self._replicas = replicas
         self._known = known
@@ -172,7 +175,8 @@ class Rejoining:
         return False
 
     async def _keep(self, incarnation: int) -> None:
-        epoch, problem = "", INTERNAL_ERROR
+        epoch = ""
+        problem = INTERNAL_ERROR
         try:
             await self._end_restores()
             epoch = str(self._env.entropy.txn_id())

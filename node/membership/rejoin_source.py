@@ -24,7 +24,8 @@ class RejoinSource:
     """Answers rejoining peers. ``enrol`` and ``records`` raise ``NotAMember`` unless this node is a member."""
 
     def __init__(self, storage: Storage, cluster: ClusterView, replicas: Replicas) -> None:
-        self._fence, self._cluster = storage.fence, cluster
+        self._fence = storage.fence
+        self._cluster = cluster
         self._replicas = replicas
         self._epochs = storage.journal.epochs
 

@@ -34,7 +34,9 @@ class Replacements:
     """The open invitations for lost members. There is at most one for each."""
 
     def __init__(self, clock: Clock, nodes: Nodes, keeper: NodeListKeeper) -> None:
-        self._clock, self._nodes, self._keeper = clock, nodes, keeper
+        self._clock = clock
+        self._nodes = nodes
+        self._keeper = keeper
         self._invitations: dict[NodeId, _Invitation] = {}
 
     async def invite(self, node: NodeId, public_key: str, valid_s: float, *, accepts_loss: bool) -> None:

@@ -44,7 +44,10 @@ class Restoring:
         *,
         lossy: bool = False,
     ) -> None:
-        self._env, self._storage, self._cluster, self._activity = env, storage, cluster, activity
+        self._env = env
+        self._storage = storage
+        self._cluster = cluster
+        self._activity = activity
         self._wanted = wanted
         self._first_voters = first_voters
         self._lossy = lossy
@@ -85,12 +88,14 @@ class Restoring:
     def _has_replaced_voters(self) -> bool:
         """Whether peers report a voter set that the local history lacks. If the local history is also longer, it was written by
         voters that forgot they had been replaced, such as a founder restored to a time before other nodes joined (I6)."""
-        own, wanted = self._register.voters, self._wanted.voters
+        own = self._register.voters
+        wanted = self._wanted.voters
         return own.number < wanted.number or (own.number == wanted.number and own.nodes != wanted.nodes)
 
     async def _load(self) -> Loaded:
         """Loads the repository. If a journal row is damaged, drops the whole repository so that it is fetched again."""
-        journal, members = self._storage.journal, self._first_voters
+        journal = self._storage.journal
+        members = self._first_voters
         try:
             return await journal.load(self._repository, members)
         except JournalDamaged as error:
@@ -104,7 +109,8 @@ class Restoring:
     async def _keep_copy(self) -> None:
         """Backs up the folder, because it may contain the only copy of pushes that an operator has accepted as lost.
         Maintenance would otherwise remove the packs of those pushes as obsolete (K4)."""
-        store, label = self._storage.store, f"before-loss-{self._storage.journal.identity.incarnation}"
+        store = self._storage.store
+        label = f"before-loss-{self._storage.journal.identity.incarnation}"
         for name in await store.cleanup.namesakes(self._repository):
             if kept := await store.cleanup.keep_copy(name, self._register.packs, label):
                 log.warning("repository kept aside", repository=name, kept=kept)
@@ -201,7 +207,8 @@ class Restoring:
             {self._wanted.committed},
             lossy=self._lossy,
         )
-        entry, register = snapshot.entry, snapshot.register
+        entry = snapshot.entry
+        register = snapshot.register
         verdict, _ = await self._storage.journal.write(
             SnapshotOp(self._repository, entry.change, register),
             at_ms=self._env.clock.wall_ms(),

@@ -60,13 +60,15 @@ async def may_be_complete(journal: Journal, nodes: Nodes) -> bool:
 
 async def _record_unrestored(config: Config, storage: Storage, nodes: Nodes, restored: Restore) -> None:
     """Records the unrestored repositories page by page. After a crash the rejoin flag is still set, so the rejoin restarts."""
-    journal, accepted = storage.journal, restored.accepted
+    journal = storage.journal
+    accepted = restored.accepted
     register = (await journal.load(ACCESS_REPOSITORY.key, nodes.founders)).register
     in_doubt = _tags(accepted.change if accepted and accepted.base == register.position else None)
     await journal.epochs.set_unrestored(())
     if NODES_TAG not in in_doubt and await _is_joining(config, storage.store, nodes, register):
         return
-    listed, after = filter(None, map(key_of, chain(register.refs, in_doubt))), ""
+    listed = filter(None, map(key_of, chain(register.refs, in_doubt)))
+    after = ""
     while keys := await offloaded(register.refs, lambda: set(islice(listed, KEYS_PAGE))):
         await journal.epochs.add_unrestored(keys - {ACCESS_REPOSITORY.key})
     while page := await journal.integrity.keys(after, KEYS_PAGE):

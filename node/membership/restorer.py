@@ -37,7 +37,10 @@ class Restorer:
     """Implements ``fencing.Backlog``: restores this node's repositories in the background and on demand."""
 
     def __init__(self, env: Environment, storage: Storage, cluster: ClusterView, activity: NodeActivity) -> None:
-        self._env, self._storage, self._cluster, self._activity = env, storage, cluster, activity
+        self._env = env
+        self._storage = storage
+        self._cluster = cluster
+        self._activity = activity
         self._epochs = storage.journal.epochs
         self.left = self._epochs.unrestored
         self.sources: frozenset[NodeId] | None = None
@@ -80,14 +83,16 @@ class Restorer:
             await asyncio.sleep(RETRY.first_s)  # otherwise each request would query all nodes again
 
     async def _run(self) -> None:
-        pause_s, count = RETRY.first_s, len(self.left)
+        pause_s = RETRY.first_s
+        count = len(self.left)
         while True:
             after = ""
             while page := self._page(after):
                 await self._restore_batch(page)
                 after = page[-1]
             if len(self.left) < count and not self._storage.fence.refusal:
-                pause_s, count = RETRY.first_s, len(self.left)
+                pause_s = RETRY.first_s
+                count = len(self.left)
                 self._storage.fence.lift()  # lets maintenance resolve in-doubt changes and fetch history and large files
             if not self.left:
                 break

@@ -55,7 +55,9 @@ class Upgrade:
     """Tracks the peers' levels, and advances this node's own levels. It also implements ``gitquorum upgrade``."""
 
     def __init__(self, env: Environment, storage: Storage, cluster: ClusterView) -> None:
-        self._env, self._fence, self._cluster = env, storage.fence, cluster
+        self._env = env
+        self._fence = storage.fence
+        self._cluster = cluster
         self._store = storage.journal.levels
         self._reports = dict.fromkeys(cluster.nodes.others, UNAWARE)
         self._reported = asyncio.Event()

@@ -43,7 +43,8 @@ class Vouchers:
     def __init__(
         self, env: Environment, cluster: ClusterView, rolled_back: Callable[[str], Awaitable[bool]], show: ShowVoucher | None
     ) -> None:
-        self._env, self._cluster = env, cluster
+        self._env = env
+        self._cluster = cluster
         self._identity = cluster.peers.identity
         self._rolled_back = rolled_back
         self._show = show
@@ -60,7 +61,8 @@ class Vouchers:
         remembered = nodes.configured(peer) and (peer in founders or self._env.config.me not in founders)
         if remembered or nodes.state(peer) in (None, "removed") or not self._identity.founders:
             return UNSET
-        record, joining_in = nodes.records[peer], nodes.version if nodes.state(peer) == "joining" else 0
+        record = nodes.records[peer]
+        joining_in = nodes.version if nodes.state(peer) == "joining" else 0
         return self._seal(Voucher(self._identity.founders, peer, record.url, record.public_keys, joining_in))
 
     async def check(self, sealed: bytes) -> bytes | None:
@@ -106,7 +108,8 @@ class Vouchers:
         return self._signed[voucher.node][1]
 
     def _open(self, issuer: NodeId, sealed: bytes) -> Voucher | None:
-        signature, content = sealed[:SIGNATURE_BYTES], sealed[SIGNATURE_BYTES:]
+        signature = sealed[:SIGNATURE_BYTES]
+        content = sealed[SIGNATURE_BYTES:]
         if not self._env.signer.verify(issuer, self._statement(content), signature):
             return None
         return msgspec.json.decode(content, type=Voucher)

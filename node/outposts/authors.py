@@ -58,7 +58,8 @@ class Authors:
         self, updates: Sequence[RefUpdate], quarantine: Quarantine, revalidation: Revalidation
     ) -> ProtectionVerdict:
         """Applies branch protection and the ``pre_receive`` hook. If the hook refuses the push, reruns the hook per ref."""
-        head, refusals = None, Refusals()
+        head = None
+        refusals = Refusals()
         moves = [
             each for each in updates if each not in self._allowed and (each.deletes or not each.ref.startswith(NODE_PREFIXES))
         ]

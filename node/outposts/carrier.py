@@ -42,7 +42,8 @@ from node.service.write.request import WriteRequest, always
 from node.service.write.revalidation import Revalidation
 from node.service.write.writes import Writes
 
-FILES_AT_ONCE, FILES_PER_CHANGE = 4, 64
+FILES_AT_ONCE = 4
+FILES_PER_CHANGE = 64
 
 Check = Callable[[Sequence[RefUpdate], Quarantine, Revalidation], Awaitable[ProtectionVerdict]]
 
@@ -58,13 +59,16 @@ class _CarryingPusher(Pusher):
 
     def __init__(self, carrier: "Carrier", source: Register, target: Register, actor: str, check: Check | None) -> None:
         super().__init__(actor, always)
-        self._carrier, self._source, self._target = carrier, source, target
+        self._carrier = carrier
+        self._source = source
+        self._target = target
         self._check = check or super().protect
 
     async def protect(
         self, updates: Sequence[RefUpdate], quarantine: Quarantine, revalidation: Revalidation
     ) -> ProtectionVerdict:
-        verdict, files = await self._check(updates, quarantine, revalidation), self._source.files
+        verdict = await self._check(updates, quarantine, revalidation)
+        files = self._source.files
         if files and not verdict.refusals:
             named = set((await quarantine.pointers()).values())
             await self._carrier.upload([files[name].file for name in named if name in files], self._target)
@@ -87,7 +91,9 @@ class Carrier:
         writes: Writes,
         pushes: Pushes,
     ) -> None:
-        self._env, self._store, self._files = env, store, files
+        self._env = env
+        self._store = store
+        self._files = files
         self._replicas = replicas
         self._distributor = distributor
         self._relays = relays
@@ -106,7 +112,9 @@ class Carrier:
 
     async def _send_pieces(self, source: Register, target: Register, tips: set[Oid], known: set[Oid]) -> set[Oid]:
         """Sends commits in pieces until the rest fits into one piece. Returns the commits that the target now has in full."""
-        held, repacker, no_refs = set[Oid](), self._store.repacker, Push(())
+        held = set[Oid]()
+        repacker = self._store.repacker
+        no_refs = Push(())
         await self.write_out(source, target)
         while repacker:
             piece = await repacker.next_piece(source.name, target.name, tips, known | held, repack.PIECE_BYTES)
@@ -133,7 +141,8 @@ class Carrier:
     ) -> Outcome:
         commands = [Command(update.ref, update.old, update.new) for update in push.updates]
         async with aclosing(pack):
-            name, size = RepositoryName.parse(target.repository), sum(each.pack.size_bytes for each in source.packs.values())
+            name = RepositoryName.parse(target.repository)
+            size = sum(each.pack.size_bytes for each in source.packs.values())
             request = PushRequest(name, commands, pack, atomic=True, stores=stores, source_bytes=size)
             return await self._pushes.run(request, _CarryingPusher(self, source, target, actor, check))
 
@@ -222,13 +231,17 @@ async def with_blob(
 ) -> AsyncGenerator[bytes, None]:
     """Yields the pack with one blob appended. See gitformat-pack(5)."""
     trailer_bytes = object_format.oid_bytes
-    checksum, held, counted = object_format.hasher(), b"", False
+    checksum = object_format.hasher()
+    held = b""
+    counted = False
     async for piece in pack:
         held += piece
         if not counted and len(held) >= _HEADER_BYTES:
-            held, counted = held[:8] + (int.from_bytes(held[8:12]) + 1).to_bytes(4) + held[12:], True
+            held = held[:8] + (int.from_bytes(held[8:12]) + 1).to_bytes(4) + held[12:]
+            counted = True
         if counted and len(held) > trailer_bytes:
-            piece, held = held[:-trailer_bytes], held[-trailer_bytes:]
+            piece = held[:-trailer_bytes]
+            held = held[-trailer_bytes:]
             checksum.update(piece)
             yield piece
     entry = packed([content], object_format)[0][_HEADER_BYTES:-trailer_bytes]

@@ -37,7 +37,9 @@ class Credentials:
     def __init__(
         self, config: Config, journal: Journal, peers: Peers, replicas: Replicas, access: Access, home: RepoId
     ) -> None:
-        self._config, self._journal, self._peers = config, journal, peers
+        self._config = config
+        self._journal = journal
+        self._peers = peers
         self._replicas = replicas
         self._access = access
         self._home = home
@@ -92,7 +94,8 @@ class Credentials:
 
     async def _version_at(self, register: Register, at_ms: int) -> int:
         """Returns the version of the access records at ``at_ms``. Below cluster level 3, pushes do not record this version."""
-        low, high = 0, register.position.version
+        low = 0
+        high = register.position.version
         while low < high:
             middle = (low + high + 1) // 2
             (entry, *_) = await history_page(self._config, self._journal, self._peers, register, middle - 1, 1)

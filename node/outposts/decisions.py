@@ -157,7 +157,8 @@ class Ends:
     def record(self) -> Push:
         """Returns a push that copies home's receipt to the outpost. It does not touch branches, which may have moved. It checks
         even unchanged common values, because a ``follow`` step may have updated them since the outpost was read."""
-        refs, name = self.outpost.refs, self.receipt_ref
+        refs = self.outpost.refs
+        name = self.receipt_ref
         updates = (RefUpdate(common_ref(ref), self.values(ref).common, oid) for ref, oid, _ in self.receipt.processed)
         return Push((*updates, RefUpdate(name, oid_of(refs, name), self.receipt.oid)), self.receipt)
 
@@ -170,7 +171,8 @@ class Ends:
         draft = Draft(self.home.refs, self.home.head)
         updates: list[RefUpdate] = []
         for values in sorted(map(self.values, pushed_ms), key=lambda each: each.outpost != ZERO_OID):  # deletions first
-            ref, verdict = values.ref, compare(values, contains)
+            ref = values.ref
+            verdict = compare(values, contains)
             later = verdict is Verdict.CONFLICT and self.policy == "last-writer-wins" and pushed_ms[ref] > home_ms[ref]
             move = RefUpdate(ref, values.home, values.outpost)  # check home's old value, so no push at home is lost (H1)
             wins = (verdict is Verdict.SEND or later) and ref not in refused and not draft.refuses(move)
@@ -194,7 +196,8 @@ class Ends:
         return []
 
     def _with_receipt(self, updates: Iterable[RefUpdate], receipt: Receipt) -> Push:
-        name, receipt = self.receipt_ref, replace(receipt, object_format=self.home.object_format)
+        name = self.receipt_ref
+        receipt = replace(receipt, object_format=self.home.object_format)
         # Require the receipt read by this job, so that the push fails if a later job has replaced the receipt (H5).
         return Push((*updates, RefUpdate(name, oid_of(self.home.refs, name), receipt.oid)), receipt)
 

@@ -21,7 +21,9 @@ class FileSync:
     """Copies one outpost's large files. The file lists of the outpost and home are compared only after one of them changes."""
 
     def __init__(self, config: Config, journal: Journal, peers: Peers, carrier: Carrier) -> None:
-        self._config, self._journal, self._peers = config, journal, peers
+        self._config = config
+        self._journal = journal
+        self._peers = peers
         self._carrier = carrier
         self._followed = self._sent = 0, 0
 

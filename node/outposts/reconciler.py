@@ -72,14 +72,17 @@ class Reconciler:
         self, env: Environment, storage: Storage, cluster: ClusterView, parts: ReconcilerServices, outpost: RepoId
     ) -> None:
         self._parts = parts
-        self._env, self._storage, self._cluster = env, storage, cluster
+        self._env = env
+        self._storage = storage
+        self._cluster = cluster
         self._carrier = parts.carrier
         self._name = RepositoryName.parse(outpost)
         self._home = RepositoryName.parse(cluster.catalog.lists.home_id(outpost))
         self._job = env.entropy.txn_id()
         self._receipt = Receipt()
         """The last receipt that was read or written."""
-        self._unsent, self._unequal = DifferingRefs(1), DifferingRefs(2)
+        self._unsent = DifferingRefs(1)
+        self._unequal = DifferingRefs(2)
         self._moves = Moves(env.config, storage.journal, cluster.peers)
         self._credentials = Credentials(
             env.config, storage.journal, cluster.peers, parts.replicas, parts.access, self._home.key
@@ -175,7 +178,9 @@ class Reconciler:
 
     async def _survey(self, outpost: Register) -> Mapping[RefName, Move]:
         """Finds and reports the unsent moves. No other region is queried, so the report stays current during a partition."""
-        refs, own, key = outpost.refs, self._cluster.outposts.own, self._name.key
+        refs = outpost.refs
+        own = self._cluster.outposts.own
+        key = self._name.key
         moves = await self._moves.of(outpost, await self._unsent.update(lambda ref: is_unsent(refs, ref), refs))
         self._refused = {ref: error for ref, error in self._refused.items() if ref in moves}
         settings = self._cluster.catalog.lists.outpost(key)
@@ -236,7 +241,8 @@ class Reconciler:
         if not self._parts.access.open:
             await self._parts.access.refresh()
         await authors.admit(moves)
-        pushed_ms, home_ms = {ref: move.last_ms for ref, move in moves.items()}, await self._home_times(ends, moves)
+        pushed_ms = {ref: move.last_ms for ref, move in moves.items()}
+        home_ms = await self._home_times(ends, moves)
         refused = -1
         while refused != (refused := len(authors.refusals)):
             push = ends.send(pushed_ms, home_ms, authors.refusals, self._verdicts.contains)
@@ -338,14 +344,16 @@ class Reconciler:
 
     async def _advance(self, settings: Outpost, home: Register) -> bool:
         """Activates a new outpost, or erases one that is being removed. Called once the outpost and its home are in sync."""
-        transitions, key = self._parts.transitions, self._name.key
+        transitions = self._parts.transitions
+        key = self._name.key
         if settings.state == "active":
             return False
         if settings.state == "removing" and (receipt := home.refs.get(name := receipt_ref(key))):
             await self._write(Push((RefUpdate(name, receipt.oid, ZERO_OID),)), home, home)
 
         def edit(access: AccessState) -> Tags:
-            now, listing = access.lists.outpost(key), access.lists.get(key)
+            now = access.lists.outpost(key)
+            listing = access.lists.get(key)
             if now is None or listing is None or now.state != settings.state:
                 return {}
             if now.state == "starting":
@@ -382,5 +390,6 @@ class DifferingRefs:
             return (self._refs - refs).union(filter(differs, refs))
 
         if any(new is not old for new, old in zip(tables, self._tables, strict=True)):
-            self._refs, self._tables = await asyncio.to_thread(recompute), tables
+            self._refs = await asyncio.to_thread(recompute)
+            self._tables = tables
         return self._refs

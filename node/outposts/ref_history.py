@@ -47,7 +47,9 @@ class Moves:
     """Finds the moves of one outpost's refs. It caches its last result, so each change is read once."""
 
     def __init__(self, config: Config, journal: Journal, peers: Peers) -> None:
-        self._config, self._journal, self._peers = config, journal, peers
+        self._config = config
+        self._journal = journal
+        self._peers = peers
         self._known: dict[RefName, Move] = {}
         self._version = 0
 
@@ -121,13 +123,15 @@ async def requests_of(
     """Yields the requests in history, newest first, from version ``last`` down to version ``since + 1``."""
     size = PAGE_MIN
     while last > since:
-        first, entries = max(since, last - size), list[HistoryEntry]()
+        first = max(since, last - size)
+        entries = list[HistoryEntry]()
         while first + len(entries) < last:
             entries += await history_page(config, journal, peers, register, first + len(entries), last - first - len(entries))
         for entry in reversed(entries):
             for request in reversed(entry.change.requests):
                 yield request
-        last, size = first, min(2 * size, PAGE_MAX)
+        last = first
+        size = min(2 * size, PAGE_MAX)
         await asyncio.sleep(0)
 
 

@@ -56,7 +56,8 @@ class Salvage:
         return await self._keep(await offloaded(refs, lambda: [ref for ref in visible(refs) if not is_unsent(refs, ref)]))
 
     async def _keep(self, refs: Sequence[RefName]) -> int:
-        outpost, home = self._outpost, self._home
+        outpost = self._outpost
+        home = self._home
         differing = await offloaded(refs, lambda: [ref for ref in refs if outpost.refs[ref] != home.refs.get(ref)])
         lacking = [ref for ref in differing if not await self._is_contained(ref)]
         updates = await offloaded(lacking, lambda: self._conflicts(lacking))
@@ -65,14 +66,16 @@ class Salvage:
         return len(lacking)
 
     async def _is_contained(self, ref: RefName) -> bool:
-        outpost, home = self._outpost, self._home
+        outpost = self._outpost
+        home = self._home
         if ref not in home.refs or ref.startswith("refs/tags/"):
             return False
         await self._carrier.write_out(home, outpost)
         return await self._store.reader.contains(home.name, outpost.name, home.refs[ref].oid, outpost.refs[ref].oid)
 
     def _conflicts(self, refs: Iterable[RefName]) -> list[RefUpdate]:
-        draft, updates = Draft(self._home.refs, self._home.head), list[RefUpdate]()
+        draft = Draft(self._home.refs, self._home.head)
+        updates = list[RefUpdate]()
         for ref in refs:
             oid = self._outpost.refs[ref].oid
             own = [ref] if ref.startswith(CONFLICTS_PREFIX) else []

@@ -43,7 +43,9 @@ class Scheduler:
         """All outposts of the cluster."""
         self._index = cluster.catalog.index
         self._parts = parts
-        self._env, self._storage, self._cluster = env, storage, cluster
+        self._env = env
+        self._storage = storage
+        self._cluster = cluster
         self._here: set[RepoId] = set()
         """The outposts for which this node may be a voter."""
         self._relisted = asyncio.Event()
@@ -59,7 +61,8 @@ class Scheduler:
         self._relisted.set()
 
     def on_lists_changed(self, tags: Collection[RefName]) -> None:
-        catalog, keys = self._cluster.catalog, [key for key in map(key_of, tags) if key]
+        catalog = self._cluster.catalog
+        keys = [key for key in map(key_of, tags) if key]
         if catalog.index is not self._index:  # an on-disk list does not report which entries changed
             self._index = catalog.index
             keys += [*self.outposts, *(key for _, key in catalog.index.page(Kind.OUTPOSTS, "", sys.maxsize))]
@@ -73,7 +76,8 @@ class Scheduler:
                 self._relisted.set()
 
     async def run(self) -> None:
-        tasks, silent = Tasks(), None
+        tasks = Tasks()
+        silent = None
         try:
             while True:
                 if self._relisted.is_set():
@@ -97,7 +101,8 @@ class Scheduler:
     def _relist(self) -> None:
         """Recomputes which outposts this node may vote on. The home region hosts outposts whose region has no active node."""
         self._relisted.clear()
-        catalog, region = self._cluster.catalog, self._cluster.nodes.region
+        catalog = self._cluster.catalog
+        region = self._cluster.nodes.region
         ids = [key for key in self.outposts if region in (self.outposts[key].region, catalog.home_of(key))]
         self._here = set(ids)
         self._due = dict.fromkeys(ids)
@@ -110,7 +115,8 @@ class Scheduler:
         self._pauses.pop(outpost, None)
 
     async def _follow_journal(self) -> None:
-        journal, lists = self._storage.journal, self._cluster.catalog.lists
+        journal = self._storage.journal
+        lists = self._cluster.catalog.lists
         incarnation = journal.identity.incarnation
         if self._read[0] != incarnation:
             self._read = incarnation, journal.sequence
@@ -192,7 +198,8 @@ class Scheduler:
 
     def _report(self, outpost: RepoId, error: Exception | None) -> None:
         """Updates the outpost's report. Resets ``failing_since_ms`` when a partition gives way to another kind of failure."""
-        own, problem = self._cluster.outposts.own, _problem(error) if error else ""
+        own = self._cluster.outposts.own
+        problem = _problem(error) if error else ""
         before = own.pop(outpost, OutpostReport(outpost))
         was_cut_off, is_cut_off = (each is Reason.HOME_UNREACHABLE for each in (before.reason, reason_of(problem)))
         since_ms = before.failing_since_ms if before.problem and was_cut_off == is_cut_off else self._env.clock.wall_ms()

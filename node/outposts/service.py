@@ -56,7 +56,8 @@ class OutpostService:
         transitions: Transitions,
         scheduler: Scheduler,
     ) -> None:
-        self._entropy, self._cluster = entropy, cluster
+        self._entropy = entropy
+        self._cluster = cluster
         self._catalog = cluster.catalog
         self._access = access
         self._transitions = transitions
@@ -67,7 +68,8 @@ class OutpostService:
         self, name: RepositoryName, region: str, *, by: Credential, writes: Writes | None, policy: Policy | None
     ) -> None:
         """Adds an outpost, or changes the given settings of an existing one. A new outpost is populated in the background."""
-        catalog, admit = self._catalog, partial(self._access.require, by, Right.ADMIN, name)
+        catalog = self._catalog
+        admit = partial(self._access.require, by, Right.ADMIN, name)
 
         def edit(access: AccessState) -> Tags:
             before = live_listing(access.lists, name).outpost_in(region)

@@ -188,7 +188,8 @@ class Breakers:
             peer.spoke_at = now
         if took_s > SLOW_S and self._spared(node):
             if peer.circuit is Circuit.OPEN and peer.failures and now >= peer.open_until:
-                peer.failures, peer.reason = 0, f"it answers again, but slower than {SLOW_S:g} s"
+                peer.failures = 0
+                peer.reason = f"it answers again, but slower than {SLOW_S:g} s"
             return  # ``slow`` has already counted this request
         peer.slow = 0
         if peer.circuit is Circuit.CLOSED:
@@ -200,7 +201,9 @@ class Breakers:
             if peer.good >= GOOD_MAX:
                 self._close(node, peer)
         elif ping and now >= peer.open_until:
-            peer.circuit, peer.good, peer.failures = Circuit.HALF_OPEN, 0, 0
+            peer.circuit = Circuit.HALF_OPEN
+            peer.good = 0
+            peer.failures = 0
             log.info("circuit half-open", peer=node)
             self._on_change()
 
@@ -219,7 +222,8 @@ class Breakers:
             return
         peer.failures += 1
         if peer.circuit is Circuit.HALF_OPEN or (peer.circuit is Circuit.CLOSED and peer.failures >= FAILURES_MAX):
-            peer.failures, peer.was_failing = max(peer.failures, FAILURES_MAX), True
+            peer.failures = max(peer.failures, FAILURES_MAX)
+            peer.was_failing = True
             self._open(node, peer, f"{FAILURES_MAX} requests in a row failed, the last one: {reason}", now)
 
     def slow(self, node: NodeId, began_at: float, now: float) -> None:
@@ -252,7 +256,9 @@ class Breakers:
 
     def _open(self, node: NodeId, peer: _PeerCircuit, reason: str, now: float) -> None:
         peer.pause_s = RETRY.after(peer.pause_s) if peer.circuit is Circuit.HALF_OPEN else RETRY.first_s
-        peer.circuit, peer.reason, peer.open_until = Circuit.OPEN, reason, now + peer.pause_s
+        peer.circuit = Circuit.OPEN
+        peer.reason = reason
+        peer.open_until = now + peer.pause_s
         peer.slow = 0
         peer.opened += 1
         self._unclosed.add(node)
@@ -260,7 +266,9 @@ class Breakers:
         self._on_change()
 
     def _close(self, node: NodeId, peer: _PeerCircuit) -> None:
-        peer.circuit, peer.reason, peer.was_failing = Circuit.CLOSED, "", False
+        peer.circuit = Circuit.CLOSED
+        peer.reason = ""
+        peer.was_failing = False
         peer.failures = peer.slow = 0
         self._unclosed.discard(node)
         log.info("circuit closed", peer=node)

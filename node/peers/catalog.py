@@ -63,7 +63,8 @@ class Catalog:
     def subscribe(self, source: Source, *subscribers: Callable[[Collection[RefName]], None]) -> None:
         """``source`` is built later than this view, since reading the lists requires a replica, and a replica requires the
         lists. The ``subscribers`` are called in the given order with the tags that have changed."""
-        self._source, self._subscribers = source, subscribers
+        self._source = source
+        self._subscribers = subscribers
 
     @property
     def source(self) -> Source:
@@ -81,7 +82,8 @@ class Catalog:
 
     def home_of(self, repository: RepoId) -> str:
         """Returns the region where the repository's voters should be."""
-        listing, nodes = self.get(repository), self._nodes
+        listing = self.get(repository)
+        nodes = self._nodes
         return listing.home if listing and listing.home in nodes.regions else nodes.home
 
     def wanted(self, repository: RepoId) -> tuple[NodeId, ...]:
@@ -94,7 +96,8 @@ class Catalog:
         nodes = self._nodes
         if len(nodes.regions) == 1 or (listing := self.get(repository)) is None or listing.state in _WITHOUT_READ_REPLICAS:
             return ()
-        key, home = self.placement_id(repository), self.home_of(repository)
+        key = self.placement_id(repository)
+        home = self.home_of(repository)
         found = tuple(node for region in nodes.regions if region != home for node in nodes.place_read_replicas(key, region))
         if listing.outposts:  # any voter of an outpost may have to reconcile it
             voters = (node for each in listing.outposts for node in self.wanted(each.id))
@@ -130,7 +133,8 @@ class Catalog:
         """Like ``ids``, from an offset. Also returns the next offset. If ids were added meanwhile, a page may repeat ids."""
         after, reached = (self._offsets[offset], offset) if offset in self._offsets else ("", 0)
         while reached < offset and (skipped := self.ids(after, min(PAGE, offset - reached))):
-            after, reached = skipped[-1], reached + len(skipped)
+            after = skipped[-1]
+            reached = reached + len(skipped)
             await asyncio.sleep(0)
         if ids := self.ids(after, limit):
             offset += len(ids)
@@ -163,7 +167,8 @@ class Catalog:
         """Yields pages of the repositories whose first voters satisfy the ``wanted`` predicate. Reads no other repositories."""
         text = ""
         while found := self.index.page(Kind.FIRST_VOTERS, text, 1):
-            text, after = found[0][0], ""
+            text = found[0][0]
+            after = ""
             if wanted(voters := VoterSet.of(map(NodeId, text.split(",")))):
                 while page := self.index.having(Kind.FIRST_VOTERS, text, after, PAGE):
                     yield voters, page
@@ -207,9 +212,11 @@ class Catalog:
         """
         if label > self.version or self._renamed_since(name):
             await self.refresh()
-        asked, repository = name, self.lists.home_id(name.key)
+        asked = name
+        repository = self.lists.home_id(name.key)
         if isinstance(name, Resolved):
-            asked, repository = name.asked, repository if name.outpost else name.key
+            asked = name.asked
+            repository = repository if name.outpost else name.key
             if name.unconfirmed:
                 raise ReadUnavailable(
                     f"this node cannot confirm the name {asked} with the other nodes; try again, or ask another node"
@@ -235,12 +242,14 @@ class Catalog:
         """Switches to a newer version of the lists, in time proportional to ``changed``. The caller must supply ``index`` for a
         list that is stored on disk. When a list moves back into memory, ``changed`` must contain every tag of that list."""
         if index is None:
-            keys, before = [key for key in map(key_of, changed) if key], self.lists if self._own_index else Lists()
+            keys = [key for key in map(key_of, changed) if key]
+            before = self.lists if self._own_index else Lists()
             index = self._own_index = self._own_index or Index()
             index.update(changes_between(*({key: each.entries.get(key) for key in keys} for each in (before, lists))))
         else:
             self._own_index = None
-        replaced, self.index = index is not self.index, index
+        replaced = index is not self.index
+        self.index = index
         self.lists, self.version, self.enabled, self.complete, self.loaded = lists, version, lists.enabled, lists.complete, True
         if changed or replaced:
             for subscriber in self._subscribers:

@@ -45,7 +45,9 @@ class ClusterClock:
     """Implements ``ports.Clock`` with the wall time that the members agree on."""
 
     def __init__(self, local: Clock, nodes: Nodes, pinger: Pinger) -> None:
-        self._local, self._nodes, self._pinger = local, nodes, pinger
+        self._local = local
+        self._nodes = nodes
+        self._pinger = pinger
         self._readings: dict[NodeId, _Reading] = {}
         self._adopted: _Reading | None = None
         self._sorted: tuple[list[float], list[float]] | None = None
@@ -68,7 +70,8 @@ class ClusterClock:
     def bounds(self) -> Now:
         """Returns the time according to the latest readings, without waiting."""
         self._sorted = self._sorted or self._sort(self._peers)
-        own_ms, boot_ms = self.own_ms(), self._boot_ms()
+        own_ms = self.own_ms()
+        boot_ms = self._boot_ms()
         now = now_of(own_ms, *self._sorted, self._needed, boot_ms)
         if now.known or self._adopted is None:
             return now
@@ -76,7 +79,8 @@ class ClusterClock:
 
     async def confirmed(self) -> Now:
         """Returns the time according to new readings. Raises ``ReadUnavailable`` unless a majority answers."""
-        responsive, answered = self._peers - self._pinger.silent, list[NodeId]()
+        responsive = self._peers - self._pinger.silent
+        answered = list[NodeId]()
 
         def so_far() -> Now:
             return now_of(self.own_ms(), *self._sort(answered), self._needed, self._boot_ms())
@@ -109,7 +113,8 @@ class ClusterClock:
 
     def wall_ms_of(self, peer: NodeId) -> int:
         """Estimates what ``wall_ms`` returns on a peer."""
-        now, reading = self.bounds(), self._readings.get(peer)
+        now = self.bounds()
+        reading = self._readings.get(peer)
         at_ms = now.best_ms if reading is None else int(reading.lowest_ms + self._boot_ms())
         return Now.between(now.earliest_ms, at_ms, now.latest_ms).best_ms
 
@@ -121,7 +126,8 @@ class ClusterClock:
     @property
     def offsets_s(self) -> dict[NodeId, float | None]:
         """How far each clock that counts is ahead of this node's clock, or ``None`` if the clock is unknown."""
-        own_ms, offsets_s = self.own_ms() - self._boot_ms(), dict[NodeId, float | None].fromkeys(sorted(self._peers))
+        own_ms = self.own_ms() - self._boot_ms()
+        offsets_s = dict[NodeId, float | None].fromkeys(sorted(self._peers))
         for peer in self._peers.intersection(self._readings):
             lowest_ms, highest_ms = self._readings[peer]
             offsets_s[peer] = round((min(max(own_ms, lowest_ms), highest_ms) - own_ms) / 100) / 10
@@ -142,9 +148,11 @@ class ClusterClock:
             return _Reading(lowest_ms - self._boot_ms(), highest_ms + 1 - 1000 * asked_at.boot_s)
 
         if at_ms:
-            self._readings[peer], self._sorted = reading(at_ms, at_ms), None
+            self._readings[peer] = reading(at_ms, at_ms)
+            self._sorted = None
         if shared:
-            new, old = reading(*shared), self._adopted
+            new = reading(*shared)
+            old = self._adopted
             # Two nodes may adopt each other's bounds in turn, and each adoption adds a round trip.
             if old is None or not new.lowest_ms <= old.lowest_ms <= old.highest_ms <= new.highest_ms:
                 self._adopted = new
@@ -153,7 +161,8 @@ class ClusterClock:
         """Forgets the clock of a peer that does not answer, unless a majority agrees with it. A wrong clock may be corrected
         while its node is down, and must not outvote the right ones together with the next wrong clock."""
         if (reading := self._readings.get(peer)) is not None:
-            now, at_ms = self.bounds(), reading.lowest_ms + self._boot_ms()
+            now = self.bounds()
+            at_ms = reading.lowest_ms + self._boot_ms()
             if max(now.latest_ms - at_ms, at_ms - now.earliest_ms) > AGREE_MS:
                 del self._readings[peer]
                 self._sorted = None

@@ -48,7 +48,8 @@ class SeenEpochs:
         journal, admitted = self._admitted.get(node, ("", False))
         if journal == epoch.journal:
             return admitted
-        founders, seen = self._epochs.member_record.founders, self._seen.get(node)
+        founders = self._epochs.member_record.founders
+        seen = self._seen.get(node)
         return not founders or epoch.journal in founders or (seen is not None and seen.journal == epoch.journal)
 
     def set_admitted(self, node: NodeId, epoch: JournalEpoch, admitted: bool) -> None:
@@ -127,7 +128,8 @@ class SeenEpochs:
             await self._epochs.keep_seen(dict(self._seen))
 
     async def keep(self, *, unhurried: bool = False) -> None:
-        unkept, self._unkept = self._unkept, set()
+        unkept = self._unkept
+        self._unkept = set()
         if not unkept:
             return
         try:

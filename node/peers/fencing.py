@@ -61,7 +61,9 @@ class Fence:
 
     def subscribe(self, decider: Decider, backlog: Backlog, *components: Fenced) -> None:
         """Connects the fence to the higher-level components. The ``components`` are notified in the given order."""
-        self._decider, self._backlog, self._components = decider, backlog, components
+        self._decider = decider
+        self._backlog = backlog
+        self._components = components
 
     @property
     def refusal(self) -> str:

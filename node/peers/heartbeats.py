@@ -182,7 +182,8 @@ class Heartbeats:
 
     def on_nodes_changed(self) -> None:
         """Replaces the peers. Peers that remain keep their state."""
-        before, self._table = self._table, {}
+        before = self._table
+        self._table = {}
         for node in self._nodes.others:
             url = self._nodes.urls[node]
             self._table[node] = before.get(node) or _Peer(url)
@@ -242,7 +243,8 @@ class Heartbeats:
 
     def unheard_s(self, count: int, among: Container[NodeId]) -> float:
         """Returns the seconds since ``count`` of these peers last answered queries, or 0 if that many are answering now."""
-        now, peers = self._clock.now(), (peer for node, peer in self._table.items() if node in among)
+        now = self._clock.now()
+        peers = (peer for node, peer in self._table.items() if node in among)
         ages = sorted(0.0 if peer.answers else now - (peer.answered_at or self._started_at) for peer in peers)
         return max(ages[:count], default=0.0)
 
@@ -269,7 +271,8 @@ class Heartbeats:
 
     def ping(self, peer: NodeId) -> Ping:
         """Builds the heartbeat for a peer. It contains this node's own state and this node's view of the peer (R4)."""
-        epochs, gone = self._journal.epochs, self._journal.gone
+        epochs = self._journal.epochs
+        gone = self._journal.gone
         if self.is_copy:
             record = replace(epochs.member_record, state=MemberState.REJOINING)
             return Ping(member_record=record, levels=self._journal.levels.current, copy=True)
@@ -342,7 +345,8 @@ class Heartbeats:
         if (reporter := self._table.get(sender)) is None:
             return
         reporter.pinged_back_at = self._clock.now()
-        before, reporter.lost = reporter.lost, frozenset(self._table.keys() & (ping.lost or ()))
+        before = reporter.lost
+        reporter.lost = frozenset(self._table.keys() & (ping.lost or ()))
         for node in reporter.lost - before:
             self._table[node].reported_at = self._clock.now()
             if self._table[node].heard:
@@ -371,7 +375,8 @@ class Heartbeats:
         return 2 * len(self._table) * self._turn_s  # a fallback, in case a clock jump skips the peer's turn in the rotation
 
     def _neighbor_pause_s(self, node: NodeId) -> float:
-        changed, self._sequence = self._journal.sequence != self._sequence, self._journal.sequence
+        changed = self._journal.sequence != self._sequence
+        self._sequence = self._journal.sequence
         if self._active_at is None or self.suspected or not self._peers.well:
             self.mark_active()
         elif changed:
@@ -399,7 +404,8 @@ class Heartbeats:
         while self.large:
             turns = self._clock.wall_ms() / 1000 / self._turn_s
             self.check(self._ring[round(turns) % len(self._ring)])
-            pause_s, began_at = (round(turns) + 1 - turns) * self._turn_s, self._clock.now()
+            pause_s = (round(turns) + 1 - turns) * self._turn_s
+            began_at = self._clock.now()
             await asyncio.sleep(pause_s)
             self._limiter.on_timer(self._clock.now() - began_at - pause_s)
 
@@ -446,9 +452,11 @@ class Heartbeats:
                 await self._ping_once(node, again=True)
 
     async def _ping_once(self, node: NodeId, *, again: bool = False) -> None:
-        peer, began_at = self._table[node], self._clock.now()
+        peer = self._table[node]
+        began_at = self._clock.now()
         peer.pinged_at, peer.asked_at, peer.resting = began_at, self._clock.instant(), False
-        ping, self.sent = self.ping(node), self.sent + 1
+        ping = self.ping(node)
+        self.sent = self.sent + 1
         peer.told = ping.levels, ping.nodes_version
         if ping.nodes_version:
             ping = structs.replace(ping, since=self._since(node), lost=self._lost() or UNSET)
@@ -474,7 +482,8 @@ class Heartbeats:
         elif not (pong.transport_up or pong.http_fallback):
             self._suspect(peer, "its broker connection is down")
         elif peer.suspected:
-            peer.suspected, peer.reason = False, ""
+            peer.suspected = False
+            peer.reason = ""
             self._on_change()
         if peer.answers:
             peer.answered_at = peer.last_seen_at

@@ -93,7 +93,8 @@ class ClusterIdentity:
     async def save(self) -> None:
         """Updates the copies of the identity. A failure is not fatal, as a node with a full disk must still serve reads."""
         async with self._saving:
-            record, problem = FoundingRecord(self.founders, dict(self.vouchers), self._grown_at), ""
+            record = FoundingRecord(self.founders, dict(self.vouchers), self._grown_at)
+            problem = ""
             for folder, saved in self._saved.items():
                 if record.founders and record != saved:
                     try:

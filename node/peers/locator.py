@@ -81,7 +81,8 @@ class Locator:
             )
             for node, locations in zip(questions, answers, strict=True):
                 for location in locations:
-                    repository, known = location.repository, self.known.get(location.repository)
+                    repository = location.repository
+                    known = self.known.get(location.repository)
                     if repository not in asked:
                         continue
                     if known is None or known.number < location.voters.number:
@@ -93,7 +94,8 @@ class Locator:
         return found
 
     def _next_round(self, asked: dict[RepoId, set[NodeId]], answered: Collection[RepoId]) -> dict[NodeId, list[RepoId]]:
-        questions, silent = defaultdict(list), self._peers.silent
+        questions = defaultdict(list)
+        silent = self._peers.silent
         for repository, nodes in asked.items():
             for node in self._candidates(repository, everywhere=repository not in answered):
                 if node not in nodes and node not in silent:

@@ -87,7 +87,8 @@ class Majority:
         answers = fresh(heard, self._peers.epochs.incarnations)
         asked: dict[asyncio.Task[Status | None], NodeId] = {}
         waiting: _Queries = set()
-        left, hedge_at = self._in_turn(self._in_reach(voters)) + self._slow(voters), self._clock.now() + HEDGE_S
+        left = self._in_turn(self._in_reach(voters)) + self._slow(voters)
+        hedge_at = self._clock.now() + HEDGE_S
         behind = False
         try:
             while (missing := voters.majority - len(answers)) > 0 and (waiting or left):

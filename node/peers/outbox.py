@@ -145,7 +145,8 @@ class Outbox:
             return
         self._budget.earn()
         self._breakers.began(to)
-        tagged, now = TaggedMessage(self._epochs.next_id(), message), self._clock.now()
+        tagged = TaggedMessage(self._epochs.next_id(), message)
+        now = self._clock.now()
         self._waiting[tagged.id] = _Request(to, message.repository, message.ballot, now, wait_s, now + wait_s)
         self._watch()
         self._heartbeats.watch(to)
@@ -182,8 +183,10 @@ class Outbox:
 
     def _flush(self) -> None:
         """Flushes all queues (M2). Never calls a replica, so unreachable peers are reported in the next loop iteration (M4)."""
-        requests, self._requests = self._requests, {}
-        replies, self._replies = self._replies, {}
+        requests = self._requests
+        self._requests = {}
+        replies = self._replies
+        self._replies = {}
         for boxes in (requests, replies):
             for to, messages in boxes.items():
                 try:

@@ -49,7 +49,8 @@ class OutpostView:
     def check_cut_off(self) -> frozenset[NodeId]:
         """Records and returns the peers that are cut off. The scheduler also calls this method, so no partition is missed."""
         heartbeats = self._peers.heartbeats
-        away, now_ms = heartbeats.unheard_for(self._config.outpost_after_s), self._peers.clock.wall_ms()
+        away = heartbeats.unheard_for(self._config.outpost_after_s)
+        now_ms = self._peers.clock.wall_ms()
         self._first_ms = self._first_ms or now_ms
         self._away_at_ms |= dict.fromkeys(away, now_ms)
         return away

@@ -106,9 +106,14 @@ class Peers:
         supervisor: Supervisor,
         identity: ClusterIdentity,
     ) -> None:
-        self.nodes, self.epochs, self.identity = nodes, epochs, identity
-        self.router, self.transport = router, router.transport
-        self._config, self._direct, self._budget = config, direct, budget
+        self.nodes = nodes
+        self.epochs = epochs
+        self.identity = identity
+        self.router = router
+        self.transport = router.transport
+        self._config = config
+        self._direct = direct
+        self._budget = budget
         self.others = frozenset(nodes.others)
         self.pongs: dict[NodeId, Pong] = {}
         """Each peer's last answer to a heartbeat. It is kept when the peer fails or is removed."""
@@ -138,7 +143,8 @@ class Peers:
 
     def on_nodes_changed(self) -> None:
         self.clock.on_nodes_changed()
-        before, self.others = self.others, frozenset(self.nodes.others)
+        before = self.others
+        self.others = frozenset(self.nodes.others)
         self.router.set_peers(self.nodes.others)
         self.router.far = self._far()
         self._breakers.set_peers(self.nodes.others, needed=self._needed())
@@ -163,7 +169,8 @@ class Peers:
 
     def _needed(self) -> int:
         """How many nodes must be up to guarantee a write quorum for every repository, regardless of which nodes are down."""
-        rule, copies = self._config.quorum, self.nodes.copies
+        rule = self._config.quorum
+        copies = self.nodes.copies
         return len(self.nodes.members) - copies + (int(rule) if rule.isdecimal() else quorum(copies, rule))
 
     # ------------------------------------------------------------ which to wait for
@@ -446,7 +453,8 @@ class Peers:
     @contextmanager
     def _watched(self, to: NodeId, *, quick: bool, ping: bool) -> Iterator[None]:
         """Reports the duration and result of one query to the circuit breakers."""
-        breakers, began_at = self._breakers, self.clock.now()
+        breakers = self._breakers
+        began_at = self.clock.now()
         slow = repeating(SLOW_S, lambda: breakers.slow(to, began_at, self.clock.now())) if quick else None
         overdue = repeating(DOUBT_S, lambda: self.heartbeats.check(to)) if self.heartbeats.large and not ping else None
         if not ping:

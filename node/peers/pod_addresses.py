@@ -44,7 +44,8 @@ class PodAddresses:
     """Keeps ``Nodes.hints``, which the connections to the peers use in place of DNS."""
 
     def __init__(self, nodes: Nodes, clock: Clock) -> None:
-        self._nodes, self._clock = nodes, clock
+        self._nodes = nodes
+        self._clock = clock
         self._own: tuple[str, ...] = ()
         self._given_until = -math.inf
         self._hints: dict[NodeId, _Hint] = {}
@@ -78,7 +79,8 @@ class PodAddresses:
         if addresses and node in self._nodes.others and _are_valid(addresses):
             host = urlsplit(self._nodes.urls[node]).hostname or ""
             if helm_release(host):
-                self._hints[node], self._nodes.hints[host] = _Hint(host, self._clock.now(), direct), addresses
+                self._hints[node] = _Hint(host, self._clock.now(), direct)
+                self._nodes.hints[host] = addresses
                 return addresses != before
         return bool(before)
 

@@ -97,7 +97,8 @@ class Router:
 
     def on_pong(self, peer: NodeId, pong: Pong) -> None:
         route = self._routes[peer]
-        route.accepts_http, route.has_broker = self.has_fallback and pong.http_fallback, pong.transport_up
+        route.accepts_http = self.has_fallback and pong.http_fallback
+        route.has_broker = pong.transport_up
         if not route.accepts_http:
             route.in_flight.clear()
         if not (route.accepts_http and self._connected(route)):
@@ -180,7 +181,8 @@ class Router:
     def _divert(self, peer: NodeId, route: _Route) -> None:
         if route.silent_since is None and self._connected(route):
             route.silent_since = self._clock.now()
-        in_flight, route.in_flight = route.in_flight, {}
+        in_flight = route.in_flight
+        route.in_flight = {}
         try:
             self._post_http(peer, [tagged for _, tagged in in_flight.values()])
         except PeerUnreachable as error:
@@ -199,12 +201,14 @@ class Router:
         """Delivers messages, dropping duplicates of requests that are still being handled."""
         if sender not in self._routes:
             return
-        route, fresh = self._routes[sender], []
+        route = self._routes[sender]
+        fresh = []
         for tagged in messages:
             if isinstance(tagged.message, TransportReply):
                 route.in_flight.pop(tagged.id, None)
                 if path == _BROKER:
-                    route.replied_at, route.silent_since = self._clock.now(), None
+                    route.replied_at = self._clock.now()
+                    route.silent_since = None
             elif type(tagged.message) is not Commit:
                 known = route.arrived_by.get(tagged.id, 0)
                 route.arrived_by[tagged.id] = known | path

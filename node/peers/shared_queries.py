@@ -46,7 +46,8 @@ class SharedQueries:
         if not self._under_way:
             return await self._query_alone(query, self._timeout_s)
         loop = asyncio.get_running_loop()
-        ends_at, group = loop.time() + self._timeout_s, self._join(query)
+        ends_at = loop.time() + self._timeout_s
+        group = self._join(query)
         if query in (answers := await _result(group.answers)):
             return answers[query]
         if query not in group.again:

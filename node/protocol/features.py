@@ -62,7 +62,8 @@ class Feature(Enum):
     TRANSFERS = 6, "recording an unfinished restore in the repository's settings"
 
     def __init__(self, level: int, description: str) -> None:
-        self.level, self.description = level, description
+        self.level = level
+        self.description = description
 
     def allowed_at(self, level: int) -> bool:
         return level >= self.level

@@ -62,7 +62,8 @@ def inline_bytes_max(level: int) -> int:
 
 def for_one_message(packs: Iterable[InlinePack]) -> tuple[InlinePack, ...]:
     """Returns the packs that fit into one message. The receiver downloads the other packs."""
-    chosen, left = [], INLINE_TOTAL_BYTES_MAX
+    chosen = []
+    left = INLINE_TOTAL_BYTES_MAX
     for pack in packs:
         if (size := len(pack.pack) + len(pack.index)) <= left:
             chosen.append(pack)

@@ -60,7 +60,8 @@ def chosen(packs: Iterable[PackRef], thresholds: Thresholds, *, quiet: bool) -> 
 
 def in_groups(packs: Iterable[PackRef]) -> list[list[PackRef]]:
     """Splits the packs, in their order, into groups of at most ``PIECE_BYTES``. A larger pack is a group of its own."""
-    groups, total = list[list[PackRef]](), 0
+    groups = list[list[PackRef]]()
+    total = 0
     for pack in packs:
         total += size_of(pack)
         if not groups or total > PIECE_BYTES:

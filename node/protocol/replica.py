@@ -117,7 +117,8 @@ class Replica:
         if wakes_at != self._wakes_at and wakes_at != math.inf:
             self._wakes_at = wakes_at
             self._out.append(Wake(wakes_at))
-        out, self._out = self._out, []
+        out = self._out
+        self._out = []
         return out
 
     def can_handle(self, event: Requested | Submitted) -> bool:
@@ -126,7 +127,8 @@ class Replica:
 
     def _decided(self, decided: Decided, now: float) -> None:
         """Commit a decided change. Its journal write is queued ahead of anything that depends on it (J1)."""
-        change, certificate = decided.change, decided.certificate
+        change = decided.change
+        certificate = decided.certificate
         if change.base == self.register.position:
             self._out.append(WriteLater(CommitOp(change.repository, change), certificate))
             self._commit(change, certificate, now)

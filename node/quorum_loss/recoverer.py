@@ -88,7 +88,10 @@ class RecoveryService:
         writer: ListWriter,
         carrier: Carrier,
     ) -> None:
-        self._env, self._store, self._cluster, self._transfers = env, storage.store, cluster, transfers
+        self._env = env
+        self._store = storage.store
+        self._cluster = cluster
+        self._transfers = transfers
         self._catalog = cluster.catalog
         self._replicas = replicas
         self._access = access
@@ -98,7 +101,8 @@ class RecoveryService:
         self._carrier = carrier
         self._successors = Successors(env, cluster, replicas, writes, writer)
         self._survey = Survey(env.config, storage, cluster, replicas)
-        self.stranded, self.stored = self._survey.stranded, self._survey.stored
+        self.stranded = self._survey.stranded
+        self.stored = self._survey.stored
 
     async def recover(self, actor: str, name: RepositoryName, *, accept_loss: bool, by_id: bool = False) -> RecoveryReport:
         """Runs the next recovery steps. Repeat the call until it reports "done". Without ``accept_loss``, it is a dry run.
@@ -112,7 +116,8 @@ class RecoveryService:
             return replace(_empty_report(stored), state="done")
         if stored.has_majority:
             if listing.state not in ("live", "trash") or repository not in self._transfers.unfilled:
-                answering, hint = ", ".join(stored.answering), "" if by_id else self._namesakes(repository)
+                answering = ", ".join(stored.answering)
+                hint = "" if by_id else self._namesakes(repository)
                 raise RecoveryRefused(f"the repository needs no recovery: a majority of its voters answers ({answering}){hint}")
             stored = await self._frozen(actor, stored, listing, accept_loss)
         if accept_loss and (first := await self._survey.prerequisite(stored)):
@@ -184,7 +189,8 @@ class RecoveryService:
 
     def _namesakes(self, repository: RepoId) -> str:
         """Lists the earlier repositories with this name, because the operator may have meant one of them."""
-        lists, found = self._catalog.lists, []
+        lists = self._catalog.lists
+        found = []
         listing = lists.get(repository)
         for _ in range(NAMESAKES_SHOWN):
             if listing is None or (listing := lists.get(earlier := listing.follows)) is None:
@@ -195,7 +201,8 @@ class RecoveryService:
 
     async def _job(self, actor: str, accept_loss: bool, stored: Stored, listing: Listing, successor: Stored | None) -> _Job:
         """Builds the job. Refuses unless this node has the best copy of ``successor`` (if given) or of ``stored``."""
-        holder, report = successor or stored, _empty_report(stored)
+        holder = successor or stored
+        report = _empty_report(stored)
         if holder.source is None or (successor and successor.has_majority):
             return _Job(actor, accept_loss, stored, listing, Register(stored.id, VoterSet(stored.voters)), frozenset(), report)
         own = next((each for each in holder.copies if each.node == self._env.config.me), None)
@@ -204,7 +211,8 @@ class RecoveryService:
         if own is None or own.version < holder.version:
             raise RecoveryRefused(f"{holder.source} has a newer copy, at version {holder.version}: use --from {holder.source}")
         replica = await self._replicas.get(holder.id)
-        source, doubt = replica.register, replica.voter.record.in_doubt
+        source = replica.register
+        doubt = replica.voter.record.in_doubt
         missing = await self._store.files.lacking([each.file for each in source.files.values() if not each.file.upload])
         in_doubt = tuple(update.ref for request in (doubt.requests if doubt else ()) for update in request.updates)
         report = replace(report, refs_in_doubt=in_doubt[:REFS_SHOWN], missing_files=len(missing))
@@ -217,7 +225,8 @@ class RecoveryService:
 
     async def _continue(self, job: _Job, made: RepoId | None) -> RecoveryReport:
         """Moves the repository to a new ID. ``made`` is the ID of a copy that an earlier recovery attempt created, if any."""
-        stored, old_id = job.stored, job.stored.id
+        stored = job.stored
+        old_id = job.stored.id
         if dead := self._survey.undrained(stored):
             raise RecoveryRefused(
                 f"cannot place copies on lost nodes ({', '.join(dead)}): run 'gitquorum node drain' for each node first"
@@ -244,7 +253,8 @@ class RecoveryService:
 
     async def _salvage(self, job: _Job) -> RecoveryReport | None:
         """Saves an outpost's refs in its home repository. Returns ``None`` if they need a repository of their own instead."""
-        stored, outpost = job.stored, job.source
+        stored = job.stored
+        outpost = job.source
         assert stored.home_id is not None, "every outpost has a home"
         if not outpost.exists:
             return None

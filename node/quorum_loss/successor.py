@@ -35,7 +35,8 @@ class Successors:
     """Creates the new repositories for this node's recoveries. Methods raise ``NodeError``."""
 
     def __init__(self, env: Environment, cluster: ClusterView, replicas: Replicas, writes: Writes, writer: ListWriter) -> None:
-        self._env, self._locator = env, cluster.locator
+        self._env = env
+        self._locator = cluster.locator
         self._catalog = cluster.catalog
         self._replicas = replicas
         self._writes = writes
@@ -45,7 +46,8 @@ class Successors:
         """Copies ``source``, except for the ``missing`` large files. An outpost's copy uses its home repository's placement."""
         catalog = self._catalog
         like = catalog.lists.home_id(old_id)
-        me, region = self._env.config.me, catalog.home_of(like)
+        me = self._env.config.me
+        region = catalog.home_of(like)
         hidden = Listing((me,), new_id, "abandoned", catalog.placement_id(like), region, follows=old_id)
 
         def reveal(access: AccessState) -> Tags:
@@ -69,7 +71,8 @@ class Successors:
         """Copies everything except the outpost refs. An outpost detects the recovery because its receipt ref is missing."""
 
         async def submit(kind: ChangeKind, **parts: Any) -> None:
-            txn, at_ms = self._env.entropy.txn_id(), self._env.clock.wall_ms()
+            txn = self._env.entropy.txn_id()
+            at_ms = self._env.clock.wall_ms()
             request = Request(txn, actor, self._env.config.me, at_ms, parent=old.repository, **parts)
             outcome = await self._writes.submit(WriteRequest(kind, RepositoryName.parse(new_id), request, always, atomic=True))
             if outcome.kind is not OutcomeKind.COMMITTED:

@@ -37,7 +37,9 @@ class Survey:
     """Finds the repositories that have lost their majority, and locates the copies that remain."""
 
     def __init__(self, config: Config, storage: Storage, cluster: ClusterView, replicas: Replicas) -> None:
-        self._config, self._storage, self._cluster = config, storage, cluster
+        self._config = config
+        self._storage = storage
+        self._cluster = cluster
         self._catalog = cluster.catalog
         self._replicas = replicas
 
@@ -105,7 +107,8 @@ class Survey:
 
     async def examine(self, repository: RepoId, *, silent_too: bool = False) -> Stored:
         """Asks the responsive nodes about a repository (all nodes with ``silent_too``). The result has no ``commands``."""
-        lists, statuses = self._catalog.lists, await self._statuses(repository, silent_too)
+        lists = self._catalog.lists
+        statuses = await self._statuses(repository, silent_too)
         listing = lists.get(repository)
         known = [status.in_force for status in statuses.values() if isinstance(status.in_force, VoterSet)]
         known += filter(None, [self._cluster.locator.known.get(repository)])

@@ -139,7 +139,8 @@ class Applier:
 
     def skip_to(self, after: Register) -> None:
         """Skip to ``after``, which is already in the journal. This opens a gap, because the skipped packs may be gone."""
-        self._gap, self._loaded = True, after
+        self._gap = True
+        self._loaded = after
         self._show()
         self.want(0)
 
@@ -238,7 +239,8 @@ class Applier:
             self.register = self._waiting[-1][1]
             self.applied = self.register.position.version
         else:
-            self.register, self.applied = self.disk_register, self.disk_version
+            self.register = self.disk_register
+            self.applied = self.disk_version
         self._waiters.wake()
 
     def want(self, version: int) -> None:
@@ -314,7 +316,8 @@ class Applier:
 
     async def _refused(self, error: Exception, tries: int) -> bool:
         """Handle a failure to write out a change. Return True to give up. Otherwise pause, and return False to retry."""
-        version, ours = self.disk_version + 1, not isinstance(error, NodeError | OSError | ObjectsMissing)
+        version = self.disk_version + 1
+        ours = not isinstance(error, NodeError | OSError | ObjectsMissing)
         said = repr(error) if ours else str(error)
         log.error("change not applied", repository=self._repository, version=version, tries=tries, error=said, exc_info=ours)
         if self._storage.journal.failed and self._pending_commits:
@@ -355,7 +358,8 @@ class Applier:
         first_unwritten = self._pending_commits.first_unwritten()
         for change, after in self._waiting:
             if change.kind in REPLACING and self._loaded.position.version < after.position.version < first_unwritten:
-                self._gap, self._loaded = True, after
+                self._gap = True
+                self._loaded = after
 
     async def _close_gap(self) -> None:
         """Close the gap by writing the loaded value to disk, as at startup. Skip the write if the repository was deleted later.
@@ -380,7 +384,8 @@ class Applier:
             await self._storage.store.discard(self._skipped.pop())
 
     async def _write_run(self, run: list[tuple[Change, Register]]) -> None:
-        changes, after = [change for change, _ in run], run[-1][1]
+        changes = [change for change, _ in run]
+        after = run[-1][1]
         always = (ChangeKind.CREATE, ChangeKind.DELETE)
         wanted = [change for change in changes if change.kind in always or not self._gone(after)]
         if not after.exists:  # the repository has no folder, and a handover or a label must not create one

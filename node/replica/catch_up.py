@@ -114,7 +114,9 @@ class CatchingUp:
         applier: Applier,
         tasks: Tasks,
     ) -> None:
-        self._env, self._storage, self._cluster = env, storage, cluster
+        self._env = env
+        self._storage = storage
+        self._cluster = cluster
         self._replica = replica
         self._writer = writer
         self._packs = packs
@@ -170,13 +172,15 @@ class CatchingUp:
                     while not self._cluster.peers.may_repeat():  # noqa: ASYNC110  (tokens come with time)
                         await asyncio.sleep(BUDGET_PAUSE_S)
         finally:
-            self._running, self._failures = False, 0
+            self._running = False
+            self._failures = 0
             self._holders = ()
             self._known_committed.clear()
 
     async def _once(self, *, anywhere: bool) -> None:
         """Tries to catch up once. ``anywhere`` queries all members, in case the known holders have deleted their copies."""
-        replica, suspected = self._replica, self._cluster.peers.suspected
+        replica = self._replica
+        suspected = self._cluster.peers.suspected
         members = self._cluster.peers.others
         peers = (*replica.peers, *(sorted(members) if anywhere else ()))
         known = dict.fromkeys((*self._holders, *(peer for peer in peers if peer not in suspected)))
@@ -203,7 +207,8 @@ class CatchingUp:
     async def _majority_agrees(self) -> bool:
         """Whether a majority has the same history as this node. If so, a single diverging peer is no reason to set this replica
         aside. A peer can diverge if its old disk reappears after an operator accepted the loss of that disk."""
-        here, peers = self._replica.register, self._cluster.peers
+        here = self._replica.register
+        peers = self._cluster.peers
         asked = peers.others.intersection(here.voters.nodes)
         digests = await asyncio.gather(*(digest_at(peers, node, here.repository, here.position.version) for node in asked))
         return digests.count(here.position.digest) + (self._env.config.me in here.voters.nodes) >= here.voters.majority
@@ -308,7 +313,8 @@ async def _pages(
 
 
 def _proved(signer: Signer, here: Register, page: HistoryPage, known_committed: Collection[Position]) -> list[Step]:
-    voters, verify = deciders(here, page.entries), signer.verify_history
+    voters = deciders(here, page.entries)
+    verify = signer.verify_history
     proved = steps(here.position, page, lambda change, proof: proof.flaw(voters[change.base], verify), known_committed)
     if not proved:
         raise CatchUpFailed("the history page contains no certified change")
@@ -365,6 +371,7 @@ def _batches(proved: Sequence[Step]) -> Iterator[Sequence[Step]]:
         size += sum(pack.size_bytes for pack in step.change.packs)
         if size > LEARN_BYTES_MAX:
             yield some
-            some, size = [], 0
+            some = []
+            size = 0
     if some:
         yield some

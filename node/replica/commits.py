@@ -43,7 +43,10 @@ class Commits:
         answers: WaitingClients,
         tasks: Tasks,
     ) -> None:
-        self._env, self._storage, self._cluster, self._activity = env, storage, cluster, activity
+        self._env = env
+        self._storage = storage
+        self._cluster = cluster
+        self._activity = activity
         self._host = host
         self._applier = applier
         self._answers = answers
@@ -52,7 +55,9 @@ class Commits:
         """The position of the last certified commit, cached to check duplicate commits without reading history."""
 
     def apply(self, effect: Apply) -> None:
-        me, change, certificate = self._env.config.me, effect.change, effect.certificate
+        me = self._env.config.me
+        change = effect.change
+        certificate = effect.certificate
         self._activity.transactions.committed(change.requests)
         if change.kind in REPLACING and not effect.snapshot:
             self._activity.report.replaced(change, self._applier.register)
@@ -121,7 +126,8 @@ class Commits:
             peers.outbox.send_commit(node, Commit(self._host.repository, certificate.voters, certificate.position, certificate))
 
     def _update_large_files(self, effect: Apply) -> None:
-        before, after = self._applier.register.files, effect.register.files
+        before = self._applier.register.files
+        after = effect.register.files
         if effect.change.kind is ChangeKind.UPLOAD and not effect.snapshot:
             self._activity.files.committed(effect.change)
         elif before.sum != after.sum:

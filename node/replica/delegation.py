@@ -39,7 +39,8 @@ DELEGATION_UPDATES_MAX = 100
 def may_delegate(storage: Storage, repository: RepoId, submitted: Submitted) -> bool:
     """Whether the request is a push that may go to the owner of the round. Below level 5, it must fit into one message together
     with its packs. From then on, the owner downloads large packs, which are already on a quorum (O3)."""
-    request, levels = submitted.request, storage.journal.levels.current
+    request = submitted.request
+    levels = storage.journal.levels.current
     small = request.update_count <= DELEGATION_UPDATES_MAX and len(storage.store.inline(request.packs)) == len(request.packs)
     return (
         submitted.kind is ChangeKind.UPDATE
@@ -69,7 +70,8 @@ async def delegate_to_voter(
     """Pass the request to a voter. The local coordinator answered with ``refusal``, and never proposed that transaction ID."""
     repository = register.repository
     message = _message(store, register, replace(submitted, tries=int(refusal.txn.partition(".")[2] or 1)))
-    voters, problems = register.voters, dict[NodeId, str]()
+    voters = register.voters
+    problems = dict[NodeId, str]()
     while peer := _next(cluster, register, voters, problems):
         try:  # probe first: sending to a dead voter would turn a safe retry into an unknown outcome
             status = await cluster.peers.request(peer, Query(repository), timeout_s=PROBE_S)

@@ -44,10 +44,13 @@ class DirtySet:
     def changed(self, register: Register, kind: ChangeKind | None, *, mine: bool) -> None:
         """Record a committed change. ``kind`` is ``None`` for a snapshot, which may have skipped changes of any kind."""
         move = self._moves[register.repository] if register.repository in self._moves else self._new(register)
-        move.register, move.changed, move.mine = register, True, mine
+        move.register = register
+        move.changed = True
+        move.mine = mine
         if kind is not ChangeKind.UPDATE:
             if kind is None or kind in REPLACING:
-                move.replaced, move.filled = True, None
+                move.replaced = True
+                move.filled = None
             move.checked |= kind is ChangeKind.HANDOVER  # a new voter must resume any unfinished garbage collection
             if kind is ChangeKind.MARK:
                 move.marked = mine
@@ -73,6 +76,7 @@ class DirtySet:
         await self._came.wait()
 
     def drain(self) -> list[DirtyEntry]:
-        moves, self._moves = self._moves, {}
+        moves = self._moves
+        self._moves = {}
         self._came.clear()
         return list(moves.values())

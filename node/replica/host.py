@@ -138,7 +138,10 @@ class ReplicaHost:
         self.advertisements = Advertisements()
         self._receiving = Counter[str]()
         """The idempotency keys of the pushes that this node is receiving, checking or waiting for."""
-        self._env, self._storage, self._cluster, self._activity = env, storage, cluster, activity
+        self._env = env
+        self._storage = storage
+        self._cluster = cluster
+        self._activity = activity
         config = env.config
         self.voter, self.coordinator = machines(
             config.me,
@@ -209,7 +212,8 @@ class ReplicaHost:
 
     def departed_after(self, version: int) -> bool:
         """Whether this node has deleted its copy of ``version``. A peer that still offers it has missed a handover (P7)."""
-        departure, copying = self._departure, self.repository in self._activity.transfers.incoming
+        departure = self._departure
+        copying = self.repository in self._activity.transfers.incoming
         return departure is not None and version <= departure.committed.version and not (self.has_copy or copying)
 
     @property
@@ -255,7 +259,8 @@ class ReplicaHost:
 
     def report(self, query: PushQuery) -> PushReport:
         """Returns what this node knows about earlier copies of a push, apart from its history (D3, D4)."""
-        key, doubt = query.key, self.voter.record.in_doubt
+        key = query.key
+        doubt = self.voter.record.in_doubt
         changes = (*self._messaging.preparing, *([doubt] if doubt else ()))  # their coordinator may have no record (C15)
         in_doubt = any(request.key == key for change in changes for request in change.requests)
         pending = key in self._receiving or self._answers.has_key(key) or in_doubt
@@ -637,7 +642,8 @@ class ReplicaHost:
 
     def _on_timer(self) -> None:
         overdue = self._env.clock.now() > self._timer_at + OVERDUE_S
-        self._timer, self._timer_at = None, math.inf
+        self._timer = None
+        self._timer_at = math.inf
         if overdue:
             self.feed(Resumed())
         self.feed(Tick())

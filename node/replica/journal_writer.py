@@ -69,7 +69,9 @@ class JournalWriter:
         applier: Applier,
         tasks: Tasks,
     ) -> None:
-        self._env, self._storage, self._transactions = env, storage, transactions
+        self._env = env
+        self._storage = storage
+        self._transactions = transactions
         self._host = host
         self._messaging = messaging
         self._applier = applier
@@ -120,7 +122,8 @@ class JournalWriter:
 
     async def skip_to(self, snapshot: Snapshot) -> None:
         """Commit a verified snapshot whose objects are staged (K9)."""
-        store, needs = self._storage.store, snapshot.register.needs(self._host.register.position.version)
+        store = self._storage.store
+        needs = snapshot.register.needs(self._host.register.position.version)
         if missing := await store.missing(needs):  # a small pack may have been evicted while large ones were downloaded
             await store.discard(needs)
             raise DiskRefused(f"objects are missing: {missing[0].name}")
@@ -174,7 +177,8 @@ class JournalWriter:
 
     def _accepted(self, op: AcceptOp, began_at: float) -> None:
         self._env.faults.hit(FaultPoint.AFTER_ACCEPT)
-        before, now = self._host.voter.record.in_doubt, self._env.clock.now()
+        before = self._host.voter.record.in_doubt
+        now = self._env.clock.now()
         if before is None or op.change is None or before.position != op.change.position:
             self.accepted_at = now
         if op.ballot.node == self._host.voter.me:

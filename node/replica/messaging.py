@@ -56,7 +56,10 @@ class Messaging:
     def __init__(
         self, env: Environment, storage: Storage, peers: Peers, report: Report, repository: RepoId, packs: Packs, tasks: Tasks
     ) -> None:
-        self._env, self._storage, self._peers, self._report = env, storage, peers, report
+        self._env = env
+        self._storage = storage
+        self._peers = peers
+        self._report = report
         self._repository = repository
         self._packs = packs
         self._tasks = tasks
@@ -104,7 +107,8 @@ class Messaging:
         """Add the small packs to a prepare, and list this node as a holder of all objects. All peers are sent the same
         ``Prepare`` instance, so that it is encoded only once."""
         if self._prepare[0] is not prepare:
-            forks, holders = prepare.change.requests[0].parent, (self._env.config.me, *prepare.holders)
+            forks = prepare.change.requests[0].parent
+            holders = (self._env.config.me, *prepare.holders)
             packs = () if forks else self._storage.store.inline(prepare.change.packs)  # a fork's packs are linked already
             self._prepare = (prepare, replace(prepare, packs=for_one_message(packs), holders=holders))
         assert self._prepare[1] is not None
@@ -184,8 +188,11 @@ class Messaging:
 
     def certificate(self, decision: Decide, voters: Digest) -> Certificate:
         """Build a certificate from the peers' votes, this node's own vote, and its signature of the decision (C4)."""
-        position, ballot, quorum = decision.change.position, decision.ballot, decision.quorum
-        signer, incarnation = self._env.signer, self._storage.journal.identity.incarnation
+        position = decision.change.position
+        ballot = decision.ballot
+        quorum = decision.quorum
+        signer = self._env.signer
+        incarnation = self._storage.journal.identity.incarnation
 
         def signed(kind: StatementKind) -> SignedVote:
             statement = Statement(kind, self._repository, voters, quorum, position, ballot, incarnation)

@@ -173,10 +173,12 @@ class _Linearizable(_Read):
     """A read that sees every change acknowledged before it began (R5)."""
 
     async def read(self) -> Register:
-        reader, replica = self._reader, self._replica
+        reader = self._reader
+        replica = self._replica
         while True:
             refuse_if_set_aside(replica)
-            asked, asked_at_s = replica.register.voters, self._waited_s
+            asked = replica.register.voters
+            asked_at_s = self._waited_s
             try:
                 answers = await reader._majority.answers(asked, replica.status())
             except VotersChanged as changed:
@@ -214,7 +216,8 @@ class _LocalRead(_Read):
     """A read that waits for a given version. It needs no majority (unlike R5), and only committed changes count."""
 
     async def read(self) -> Register:
-        reader, replica = self._reader, self._replica
+        reader = self._reader
+        replica = self._replica
         while True:
             refuse_if_set_aside(replica)
             asked = replica.register.voters

@@ -37,7 +37,8 @@ log = structlog.get_logger()
 
 async def replay(config: Config, journal: Journal, store: ObjectStore) -> None:
     """Replay the journal. Runs under the data directory's lock, before anything is served. Raises ``StorageError``."""
-    unsynced, in_doubt = await journal.unsynced(), await journal.in_doubt()
+    unsynced = await journal.unsynced()
+    in_doubt = await journal.in_doubt()
     lost = journal.epochs.member_record.state is MemberState.REJOINING and not journal.epochs.unrestored
     removed = await _remove_all_leftovers(config, journal, store) if lost else Counter[str]()
     for repository in dict.fromkeys((*dict(unsynced), *in_doubt)):
@@ -93,7 +94,8 @@ async def set_aside(journal: Journal, repository: RepoId, error: Exception | str
 
 async def _remove_leftovers(store: ObjectStore, loaded: Loaded) -> Counter[str]:
     """Remove one repository's leftovers. After an unsynced deletion, these include folders whose names differ only in case."""
-    register, removed = loaded.register, Counter[str]()
+    register = loaded.register
+    removed = Counter[str]()
     if register.deleted_at_version > loaded.synced:
         for name in await store.cleanup.namesakes(register.repository):
             if orphaned(name, register):

@@ -23,7 +23,8 @@ from node.replica.replay import replay
 
 REPLICAS_MAX = 1024
 """How many replicas are kept in memory. Each takes 10 KB plus its refs. Above this limit, idle replicas are evicted."""
-LAST_SYNCS_S, LAST_SYNCS_AT_ONCE = 2.0, 8
+LAST_SYNCS_S = 2.0
+LAST_SYNCS_AT_ONCE = 8
 
 log = structlog.get_logger()
 
@@ -32,7 +33,10 @@ class Replicas:
     """The replicas in memory, keyed by repository ID."""
 
     def __init__(self, env: Environment, storage: Storage, cluster: ClusterView, activity: NodeActivity) -> None:
-        self._env, self._storage, self._cluster, self._activity = env, storage, cluster, activity
+        self._env = env
+        self._storage = storage
+        self._cluster = cluster
+        self._activity = activity
         self._journal = storage.journal
         self._members = env.config.voters
         self._loaded: OrderedDict[RepoId, ReplicaHost] = OrderedDict()
@@ -237,7 +241,9 @@ class Replicas:
 
     async def _without_copy(self, loaded: Loaded) -> Loaded:
         """If this node dropped its copy, delete any leftover folder. Otherwise look up the repository's initial voters (N2)."""
-        repository, catalog, store = loaded.register.repository, self._cluster.catalog, self._storage.store
+        repository = loaded.register.repository
+        catalog = self._cluster.catalog
+        store = self._storage.store
         if loaded.departure:
             for name in await store.cleanup.namesakes(repository):
                 await store.clear(replace(loaded.register, name=name))

@@ -92,7 +92,9 @@ async def _received(
 ) -> tuple[list[SnapshotPage], IncomingList | None]:
     """Fetches all pages. The tags of names and rights are moved from the pages to disk to save memory (N7)."""
     pages: list[SnapshotPage] = []
-    incoming, refs, stripped = None, 0, 0
+    incoming = None
+    refs = 0
+    stripped = 0
     async with aclosing(snapshot_pages(peers, here, holder)) as arriving:
         async for page in arriving:
             pages.append(page)

@@ -33,7 +33,8 @@ SYNC_DELAY_SYNCS, SYNC_DELAY_S_MAX = 20, 10.0
 DEFERRED_DELAYS = 20
 """A sync is deferred for at most this many delays. After 30 s, Linux writes the files back by itself. It may then forget an
 error before the sync can report it."""
-DEFERRED_PACKS_MAX, DEFERRED_BYTES_MAX = 32, 1024**2
+DEFERRED_PACKS_MAX = 32
+DEFERRED_BYTES_MAX = 1024**2
 DEFERRED_REPOSITORIES_MAX = 64
 """These limits bound the small packs that deferred syncs keep in the journal, and the replay after a crash."""
 SYNC_RETRY = Backoff(SYNC_DELAY_S, 60.0)
@@ -125,7 +126,8 @@ class Syncer:
     async def sync_now(self, timeout_s: float) -> None:
         """Write out and sync all changes now. Return when that is done or has been given up, or after ``timeout_s``."""
         if self._syncing:
-            version, self._sync_wanted = self._writer.applied, True
+            version = self._writer.applied
+            self._sync_wanted = True
             self._hurry.set()
             self._waiters.wake()
             with suppress(TimeoutError):
@@ -154,8 +156,10 @@ class Syncer:
     async def _wait_for_sync(self, pause_s: float) -> None:
         """Wait until a sync is due. Meanwhile, write out the changes whose commits have reached the journal. A commit that is
         still queued two delays later is flushed, which shows whether the disk is full."""
-        deferred, now = self._storage.deferred_syncs, asyncio.get_running_loop().time
-        due_at, earlier = now() + DEFERRED_DELAYS * SYNC_DELAY_S, deque([0, 0], maxlen=2)
+        deferred = self._storage.deferred_syncs
+        now = asyncio.get_running_loop().time
+        due_at = now() + DEFERRED_DELAYS * SYNC_DELAY_S
+        earlier = deque([0, 0], maxlen=2)
         while True:
             delay_s = max(pause_s, min(SYNC_DELAY_SYNCS * self._storage.journal.write_delay_s, SYNC_DELAY_S_MAX))
             with suppress(TimeoutError):
@@ -173,7 +177,9 @@ class Syncer:
                     await self._waiters.until(lambda: self._writer.last_waiting is not None or self._sync_wanted)
         deferred.discard(self._repository)
         self._hurry.clear()
-        self._sync_wanted, self._unsynced_packs, self._unsynced_bytes = False, 0, 0
+        self._sync_wanted = False
+        self._unsynced_packs = 0
+        self._unsynced_bytes = 0
 
     async def _sync_all(self) -> None:
         pause_s = SYNC_DELAY_S
@@ -192,7 +198,8 @@ class Syncer:
             try:
                 if self._rewrite_first and not await self._writer.rewrite():
                     continue
-                version, register = self._writer.disk_version, self._writer.disk_register
+                version = self._writer.disk_version
+                register = self._writer.disk_register
                 if register.name and (said := await self._storage.store.sync(register.name)):
                     self._storage.damage_signs.add(register, said)
                 await self._storage.journal.mark_synced(self._repository, version)
@@ -210,9 +217,12 @@ class Syncer:
                 log.error("sync failed", repository=self._repository, error=repr(error) if ours else str(error), exc_info=ours)
                 if isinstance(error, PermissionDenied):
                     self.report_denied(error)
-                pause_s, self._rewrite_first = SYNC_RETRY.after(pause_s), True
+                pause_s = SYNC_RETRY.after(pause_s)
+                self._rewrite_first = True
                 continue
-            pause_s, self._rewrite_first, self.synced = SYNC_DELAY_S, False, version
+            pause_s = SYNC_DELAY_S
+            self._rewrite_first = False
+            self.synced = version
             self._waiters.wake()
             if self._denied and not self._writer.failing:
                 self._alarms.withdraw(self._repository, self._denied)

@@ -21,7 +21,8 @@ class WaitingClients:
     """Delivers outcomes to the clients that are waiting on one replica."""
 
     def __init__(self, config: Config, transactions: Transactions, applier: Applier, tasks: Tasks) -> None:
-        self._config, self._transactions = config, transactions
+        self._config = config
+        self._transactions = transactions
         self._tasks = tasks
         self._applier = applier
         self._waiting: dict[TxnId, tuple[Submitted, asyncio.Future[Outcome]]] = {}
@@ -72,7 +73,8 @@ class WaitingClients:
 
     async def give_up(self, reason: str, voters: VoterSet) -> None:
         """Wait for the deadline, then answer the remaining clients with ``unknown``. Their requests may have been lost."""
-        txns, config = list(self._waiting), self._config
+        txns = list(self._waiting)
+        config = self._config
         await asyncio.sleep(config.prepare_timeout_s + config.abort_timeout_s)
         for txn in txns:
             if txn in self._waiting:
@@ -90,7 +92,8 @@ class WaitingClients:
         (``settling.py``). The request will not be proposed again. If it was never proposed, every lookup reports "aborted"."""
         if (last_try := self._transactions.last_try(submitted)) is None:
             return outcome
-        (txn, version), applied = last_try, self._applier.register
+        txn, version = last_try
+        applied = self._applier.register
         return replace(
             outcome, txn=txn, base=Base(applied.repository, applied.position.version if version is None else version)
         )

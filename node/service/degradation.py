@@ -55,7 +55,10 @@ class Degradation:
 
     def __init__(self, peers: Peers, disk: Disk, slow_disk: SlowDisk, rights: Rights, lag_detector: LagDetector) -> None:
         self.slow_disk = slow_disk
-        self._peers, self._disk, self._rights, self._lag_detector = peers, disk, rights, lag_detector
+        self._peers = peers
+        self._disk = disk
+        self._rights = rights
+        self._lag_detector = lag_detector
 
     @property
     def cause(self) -> Cause | None:
@@ -110,7 +113,8 @@ class Degradation:
         """Whether load balancers should avoid this node, because it is degraded and cannot forward all requests. That is so if
         no other voter reports, or if a better one does but SSH keys cannot be looked up here. Equally degraded nodes stay,
         and so does a node that is only slow or behind, because it can still serve every request."""
-        cause, others = self.cause, self._peers.others.intersection(voters)
+        cause = self.cause
+        others = self._peers.others.intersection(voters)
         if cause is None or cause in (Cause.BEHIND, Cause.DISK_SLOW) or not others:
             return False
         return others.isdisjoint(self._peers.conditions) or (cause is Cause.BUILDING_INDEX and bool(self.better(cause, others)))

@@ -58,7 +58,8 @@ class Elsewhere(Exception):
         super().__init__(f"this node has no copy of {repository}")
         self.read = read
         self.node = node
-        self.stand_ins, self.unchecked = stand_ins, unchecked
+        self.stand_ins = stand_ins
+        self.unchecked = unchecked
         self.repository = repository
 
 
@@ -78,11 +79,15 @@ class NodeRouting:
     ) -> None:
         self.stopping = False
         """Whether the node is shutting down. If so, it forwards new requests to other voters."""
-        self._env, self._fence, self._cluster, self._transfers = env, fence, cluster, transfers
+        self._env = env
+        self._fence = fence
+        self._cluster = cluster
+        self._transfers = transfers
         self._locator = cluster.locator
         self._replicas = replicas
         self._writes = writes
-        self._disk, self._degradation = disk, degradation
+        self._disk = disk
+        self._degradation = degradation
         self._used = BoundedDict[str, None](USED_MAX)
 
     async def pin(self, repository: RepoId, *, read: bool = False) -> bool:
@@ -102,7 +107,8 @@ class NodeRouting:
     async def _serves(self, repository: RepoId, read: bool) -> bool:
         """Whether to handle the request on this node. If no other node could serve it, it is handled (and refused) here."""
         request = current()
-        forwarded, listing = request is not None and request.via is not None, self._cluster.catalog.get(repository)
+        forwarded = request is not None and request.via is not None
+        listing = self._cluster.catalog.get(repository)
         if (
             (listing is None and (request is None or request.resolves_name))
             or repository == ACCESS_REPOSITORY.key
@@ -129,12 +135,14 @@ class NodeRouting:
     def stand_ins(self, repository: RepoId, *, read: bool = False, waited_s: float = 0.0) -> list[NodeId]:
         """Returns the nodes that would serve the repository better than this one, best first. A healthy node has none. Every
         node has the access records. A read replica that is behind keeps its reads, as it must fetch the same data anyway."""
-        replica, catalog = self._replicas.peek(repository), self._cluster.catalog
+        replica = self._replicas.peek(repository)
+        catalog = self._cluster.catalog
         if (cause := self._degradation.cause_for(replica, waited_s)) is None:
             return []
         if repository == ACCESS_REPOSITORY.key:
             # The node that resolves a name chooses between home and an outpost by its own region.
-            nodes, read = self._cluster.nodes.members_of(self._cluster.nodes.region), True
+            nodes = self._cluster.nodes.members_of(self._cluster.nodes.region)
+            read = True
         elif replica is None:
             nodes = () if catalog.enabled else catalog.founders.nodes
         else:
@@ -159,7 +167,8 @@ class NodeRouting:
             replica = await self._replicas.get(repository)
             if not replica.votes:
                 return False
-            voters, peers = replica.voters, self._cluster.peers
+            voters = replica.voters
+            peers = self._cluster.peers
             others = set(voters.others(self._env.config.me)) - (peers.suspected if write else peers.silent - peers.late)
             if 1 + len(others) < (self._cluster.nodes.quorum(repository, voters) if write else voters.majority):
                 return True
@@ -172,7 +181,8 @@ class NodeRouting:
         return False
 
     def _heard_lately(self) -> set[NodeId]:
-        fresh_s, states = FRESH_BEATS * self._env.config.heartbeat_s, self._cluster.peers.heartbeats.states()
+        fresh_s = FRESH_BEATS * self._env.config.heartbeat_s
+        states = self._cluster.peers.heartbeats.states()
         return {peer.node for peer in states if peer.last_seen_s is not None and peer.last_seen_s <= fresh_s}
 
     def _overloaded(self, repository: RepoId) -> bool:
@@ -193,7 +203,8 @@ class NodeRouting:
         """Yields the nodes to try, best first. These are the voters and, for a read, the read replicas. The caller takes the
         next node only after a failure. To avoid competing claims, all nodes send a repository's writes to the same voter.
         Raises ``ReadUnavailable``."""
-        locator, tried = self._locator, set[NodeId]()
+        locator = self._locator
+        tried = set[NodeId]()
         for node in () if write else self._nearby_read_replicas(repository)[:TRIES]:
             tried.add(node)
             yield node
@@ -217,7 +228,8 @@ class NodeRouting:
 
     def _nearby_read_replicas(self, repository: RepoId) -> list[NodeId]:
         """Returns the live read replicas that are closer to this node than the repository's home region is, closest first."""
-        catalog, peers = self._cluster.catalog, self._cluster.peers
+        catalog = self._cluster.catalog
+        peers = self._cluster.peers
         live = peers.others - peers.silent
         if not (readers := live.intersection(catalog.read_replicas(repository))):
             return []
@@ -234,7 +246,8 @@ class NodeRouting:
 
     async def silence(self, node: NodeId, seconds: float) -> None:
         """Waits until ``node`` has been unresponsive for ``seconds``."""
-        peers, clock = self._cluster.peers, self._env.clock
+        peers = self._cluster.peers
+        clock = self._env.clock
         heard_at = clock.now()
         while clock.now() - heard_at <= seconds + WATCH_S / 2:
             await asyncio.sleep(WATCH_S)
@@ -248,7 +261,8 @@ class NodeRouting:
     def sign(self, to: NodeId, content: bytes) -> tuple[str, TxnId]:
         """Returns a single-use signature for the recipient node, and the new transaction ID covered by the signature."""
         txn = as_forwarded(self._env.entropy.txn_id())
-        me, cluster = self._env.config.me, self._env.config.cluster
+        me = self._env.config.me
+        cluster = self._env.config.cluster
         ends_s = self._env.clock.wall_ms_of(to) // 1000 + SIGNATURE_S
         words = (me, to, txn, sha256(content).hexdigest())
         return _FORM.seal(words, cluster, me, ends_s, self._env.signer.sign), txn

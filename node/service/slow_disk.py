@@ -43,7 +43,10 @@ class SlowDisk:
     """Compares this node's write delay with its peers'. While writes are fast, it has no timer and writes nothing."""
 
     def __init__(self, clock: Clock, journal: Journal, peers: Peers, tasks: Tasks) -> None:
-        self._clock, self._journal, self._peers, self._tasks = clock, journal, peers, tasks
+        self._clock = clock
+        self._journal = journal
+        self._peers = peers
+        self._tasks = tasks
         self._slow = False
         self._suspected = asyncio.Event()
         self._witnesses: set[NodeId] = set()
@@ -70,7 +73,8 @@ class SlowDisk:
     async def wait_while_stalled(self) -> None:
         """Waits until an unusually long sync has ended, or the disk is known to be slow. A write would wait for that sync in
         any case, and can no longer be forwarded once it has begun."""
-        give_up_at, before_s = self._clock.now() + STALL_WAIT_S, 0.0
+        give_up_at = self._clock.now() + STALL_WAIT_S
+        before_s = 0.0
         while self.delay_s > before_s and self._faster_peers(STALL_S) and not self.slow and self._clock.now() < give_up_at:
             before_s = self.delay_s
             await asyncio.sleep(STALL_POLL_S)
@@ -100,9 +104,11 @@ class SlowDisk:
                 self._suspected.clear()
 
     async def _confirm(self) -> bool:
-        heartbeats, began_at = self._peers.heartbeats, self._clock.now()
+        heartbeats = self._peers.heartbeats
+        began_at = self._clock.now()
         self._witnesses.clear()
-        self._measure_at, heartbeats.wants_measurements = began_at, True
+        self._measure_at = began_at
+        heartbeats.wants_measurements = True
         try:
             while faster := self._faster_peers():
                 if self._witnesses.intersection(faster):
@@ -136,7 +142,8 @@ class SlowDisk:
             self._measuring = self._tasks.spawn(self._take_measurement())
 
     async def _take_measurement(self) -> None:
-        began_at, pause_s = self._clock.now(), PAUSE_S_MAX
+        began_at = self._clock.now()
+        pause_s = PAUSE_S_MAX
         with suppress(StorageError):  # a full or failed disk is reported as such
             await self._journal.measure_write_delay()
             self._measured_at, pause_s = began_at, min(pause_s, PAUSE_FACTOR * (self._clock.now() - began_at))

@@ -86,7 +86,8 @@ def options_of(host_keys: Sequence[str]) -> Options:
 
 async def serve(options: Options, client: socket.socket, line: socket.socket) -> None:
     """Serves the connection until the client or the node disconnects. Modifies this process's copy of ``options``."""
-    loop, server = asyncio.get_running_loop(), Server(line)
+    loop = asyncio.get_running_loop()
+    server = Server(line)
     loop.set_exception_handler(lambda _, context: server.broke(context.get("exception") or context["message"]))
     client.setsockopt(socket.IPPROTO_TCP, TCP_NOTSENT_LOWAT, UNSENT_BYTES_MAX)
     options.protocol_factory = lambda: server
@@ -117,7 +118,8 @@ class Server(asyncssh.SSHServer):
     """Implements asyncssh's server callbacks."""
 
     def __init__(self, line: socket.socket) -> None:
-        self.ended, self.has_room = asyncio.Event(), asyncio.Event()
+        self.ended = asyncio.Event()
+        self.has_room = asyncio.Event()
         self.has_room.set()
         self._line = line
         self._answers: list[asyncio.Future[Known]] = []
@@ -144,7 +146,8 @@ class Server(asyncssh.SSHServer):
 
     async def validate_public_key(self, username: str, key: asyncssh.SSHKey) -> bool:
         """Wraps ``key.verify`` to record which key really signed, since asyncssh also calls this without a signature (S1)."""
-        fingerprint, verify = fingerprint_of(key.public_data), key.verify
+        fingerprint = fingerprint_of(key.public_data)
+        verify = key.verify
 
         def noting(data: bytes, sig: bytes) -> bool:
             if good := verify(data, sig):

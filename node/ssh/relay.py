@@ -20,7 +20,8 @@ Process = asyncssh.SSHServerProcess[bytes]
 
 async def relay(line: socket.socket, has_room: asyncio.Event, process: Process) -> None:
     """Relays one command until it ends. ``has_room`` is set while the client's connection can accept more data."""
-    (data, their_data), (exits, their_exits) = socket.socketpair(), ipc.pair()
+    data, their_data = socket.socketpair()
+    exits, their_exits = ipc.pair()
     with data, exits:
         with their_data, their_exits:
             protocol = process.channel.get_environment_bytes().get(b"GIT_PROTOCOL", b"").decode("latin-1")

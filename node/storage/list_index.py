@@ -97,11 +97,13 @@ class SqliteIndexFile:
         self.damaged = False
         self._path = path
         self._closed = False
-        self._reading, self._writing = Lock(), Lock()
+        self._reading = Lock()
+        self._writing = Lock()
         self._connections: list[sqlite3.Connection] = []
         try:
             with self._translated():
-                self._writer, self._reader = self._connect(), self._connect()
+                self._writer = self._connect()
+                self._reader = self._connect()
                 self._writer.execute("PRAGMA synchronous = NORMAL")
                 if new:
                     self._writer.executescript(_TABLES)
@@ -147,7 +149,9 @@ class SqliteIndexFile:
 
     def _save(self, changes: Changes, blobs: Mapping[Oid, bytes], position: Position | None) -> None:
         """Writes many rows per statement, because after each statement this thread must compete for the GIL again."""
-        db, terms, difference = self._writer, sorted(changes), 0
+        db = self._writer
+        terms = sorted(changes)
+        difference = 0
         with self._writing, self._translated(), db:
             db.execute("BEGIN IMMEDIATE")
             for first in range(0, len(terms), _VARIABLES_MAX):
@@ -169,12 +173,14 @@ class SqliteIndexFile:
     def _check(self) -> None:
         with self._translated(), closing(sqlite3.connect(f"{self._path.absolute().as_uri()}?mode=ro", uri=True)) as db:
             db.execute("BEGIN")
-            (total,), after = db.execute("SELECT coalesce(max(terms_sum), -1) FROM state").fetchone(), ""
+            (total,) = db.execute("SELECT coalesce(max(terms_sum), -1) FROM state").fetchone()
+            after = ""
             page = (
                 "SELECT group_concat(term, char(10)), max(term) FROM (SELECT term FROM terms WHERE term > ? ORDER BY 1 LIMIT ?)"
             )
             while not self._closed and (found := db.execute(page, (after, CHECK_PAGE)).fetchone())[0]:
-                total, after = total - _terms_sum(found[0].split("\n")), found[1]
+                total = total - _terms_sum(found[0].split("\n"))
+                after = found[1]
         if total and not self._closed:
             self.damaged = True
             raise ListUnreadable(f"{self._path} does not match its checksum")

@@ -43,7 +43,8 @@ def reset_if_requested(data_dir: Path, private_key: Path) -> Path | None:
     """Performs a requested reset, and returns the folder with the former data. Raises ``StorageError`` or ``OSError``."""
     if (request := _read(data_dir)) is None:
         return None
-    lock, former = DataDirectoryLock.acquire(data_dir), data_dir / FORMER / request.folder
+    lock = DataDirectoryLock.acquire(data_dir)
+    former = data_dir / FORMER / request.folder
     try:
         _move_data(data_dir, former)
         key = DiskFolder.of_key(private_key)

@@ -61,7 +61,8 @@ class SqliteUses:
     def _present(self) -> bool:
         """Whether the file exists. If it has vanished, this raises once, so that the caller learns of the loss."""
         try:
-            existed, self._existed = self._existed, self._database.path.exists()
+            existed = self._existed
+            self._existed = self._database.path.exists()
         except OSError as error:
             raise StorageError(f"{self._database.path}: {error}") from error
         if existed and not self._existed:
@@ -76,7 +77,8 @@ class SideDatabase:
     """
 
     def __init__(self, path: Path, *setup: str) -> None:
-        self.path, self._setup = path, setup
+        self.path = path
+        self._setup = setup
 
     async def run(self, work: Callable[[sqlite3.Connection], _T]) -> _T:
         """Runs ``work`` in a thread, as one transaction. Raises ``StorageError``."""

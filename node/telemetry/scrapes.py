@@ -39,7 +39,8 @@ class Scrapes:
         self._threads = ThreadPoolExecutor(2, "scrape")
         """A separate pool, because all other threads may be blocked on the disk."""
         self._making = asyncio.Lock()
-        self._text, self._made_at = b"", -KEEP_S
+        self._text = b""
+        self._made_at = -KEEP_S
         self._sampling: asyncio.Future[list[Reading]] | None = None
         self._hardware: list[Reading] = []
 

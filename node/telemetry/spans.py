@@ -14,7 +14,9 @@ from node.protocol.consensus.outcome import OutcomeKind
 
 TEXT_LENGTH_MAX = 1000
 
-_INTERNAL, _SERVER, _CLIENT = 1, 2, 3
+_INTERNAL = 1
+_SERVER = 2
+_CLIENT = 3
 _ERROR = 2
 _TRACEPARENT = re.compile(r"(?!ff)([0-9a-f]{2})-(?!0{32})([0-9a-f]{32})-(?!0{16})([0-9a-f]{16})-[0-9a-f]{2}(-.*)?")
 

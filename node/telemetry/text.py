@@ -51,7 +51,8 @@ def _zeros(metric: Metric, peers: Sequence[str]) -> Series:
 
 
 def _family(metric: Metric, series: Series) -> Family:
-    name, labels = PREFIX + metric.name, list(metric.labels)
+    name = PREFIX + metric.name
+    labels = list(metric.labels)
     if metric.kind == "histogram":
         durations = HistogramMetricFamily(name, metric.help, labels=labels)
         for values, histogram in series.items():

@@ -40,7 +40,8 @@ class Traces:
     def __init__(self, env: Environment, journal: Journal) -> None:
         self.dropped = 0
         """The number of transactions that should have been sent but were not."""
-        self._env, self._journal = env, journal
+        self._env = env
+        self._journal = journal
         self._waiting: dict[str, _Trace] = {}
         self._any = asyncio.Event()
         self._failing = False

@@ -101,5 +101,6 @@ def _escaped(found: re.Match[str]) -> str:
 def _is_mostly_utf_8(raw: bytes) -> bool:
     """Whether the text is UTF-8, apart from a few stray bytes. Other encodings rarely form valid UTF-8 by chance."""
     text = raw.decode(errors="ignore")
-    invalid, valid = len(raw) - len(text.encode()), len(text) - len(text.encode("ascii", "ignore"))
+    invalid = len(raw) - len(text.encode())
+    valid = len(text) - len(text.encode("ascii", "ignore"))
     return valid >= 4 * invalid

@@ -28,7 +28,8 @@ class ChangedFile:
     @classmethod
     def parse(cls, output: bytes) -> list[Self]:
         """Parses the output of ``-z --raw --numstat``. With ``-w``, git may omit a file's line counts."""
-        fields, files = iter(text_of(output).split("\0")[:-1]), dict[str, Self]()
+        fields = iter(text_of(output).split("\0")[:-1])
+        files = dict[str, Self]()
         for head in fields:
             if head.startswith(":"):
                 old_mode, mode, old_oid, oid, status = head[1:].split()

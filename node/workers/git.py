@@ -34,7 +34,9 @@ COMMIT_FIELDS = 6
 _UNPARSED_AUTHORS = ("", "%aN", "(unknown)")
 """The placeholders that git prints for an author line that lacks a name or an email."""
 
-FOLDER, SUBMODULE, LINK = "040000", "160000", "120000"
+FOLDER = "040000"
+SUBMODULE = "160000"
+LINK = "120000"
 Match = tuple[bytes, bytes, bytes]
 """The path, number and text of a line that ``git grep`` found."""
 _MATCH = re.compile(OID_PATTERN.encode() + rb":([^\0]*)\0(\d+)\0([^\n]*)\n")

@@ -69,10 +69,13 @@ class Workers:
         """
         if (result := self._cached(job)) is not None:
             return result
-        spent, now = spent or Spent(), asyncio.get_running_loop().time
+        spent = spent or Spent()
+        now = asyncio.get_running_loop().time
         if spent.running_s >= JOB_S:
             return job.too_large()
-        who, queued_at, waited_s = "strangers" if client is None else f"account {client}", now(), spent.waiting_s
+        who = "strangers" if client is None else f"account {client}"
+        queued_at = now()
+        waited_s = spent.waiting_s
         async with self.limiter.turn(RepoId(who), who, waited_s):
             spent.waiting_s = max(spent.waiting_s, waited_s + now() - queued_at)  # concurrent waits count once
             begins()
@@ -100,9 +103,11 @@ class Workers:
         """Returns ``None`` if the time runs out."""
         if spent.running_s >= JOB_S:  # a concurrent job has used the rest
             return None
-        process, now = await self._acquire_process(), asyncio.get_running_loop().time
+        process = await self._acquire_process()
+        now = asyncio.get_running_loop().time
         assert process.stdin is not None
-        result, began_at = None, now()
+        result = None
+        began_at = now()
         try:
             process.stdin.write(framed(job))
             async with asyncio.timeout(JOB_S - spent.running_s):

@@ -91,5 +91,6 @@ def _parse(url: str) -> _Address | None:
     if len(url) > URL_LENGTH_MAX or not (found := _URL.fullmatch(url) or _SCP_LIKE.fullmatch(url)):
         return None
     parts = found.groupdict("")
-    scheme, port = parts.get("scheme", "ssh").lower(), int(parts.get("port") or 0)
+    scheme = parts.get("scheme", "ssh").lower()
+    port = int(parts.get("port") or 0)
     return _Address(scheme, parts["host"].lower(), 0 if port == _DEFAULT_PORTS[scheme] else port, parts["path"].strip("/"))

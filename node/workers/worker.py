@@ -38,7 +38,9 @@ def main() -> None:
         templates().get_template(name)
     resource.setrlimit(resource.RLIMIT_DATA, (MEMORY_BYTES_MAX, MEMORY_BYTES_MAX))
     resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
-    jobs, answers, result = sys.stdin.buffer, sys.stdout.buffer, Result()
+    jobs = sys.stdin.buffer
+    answers = sys.stdout.buffer
+    result = Result()
     while True:
         answers.write(framed(result))  # the first, empty result tells the pool that this worker is ready
         answers.flush()

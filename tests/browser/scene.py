@@ -78,7 +78,8 @@ class Scene:
 
 
 def arrange(cluster: Lab, folder: Path) -> Scene:
-    ada, mallory = Person.add(cluster, "ada", admin=True), Person.add(cluster, HOSTILE.partition("/")[0])
+    ada = Person.add(cluster, "ada", admin=True)
+    mallory = Person.add(cluster, HOSTILE.partition("/")[0])
     for name in ("ada/web", "ada/empty", "ada/old", HOSTILE):
         cluster.create(name)
     assert request(cluster.node(1).url, "PATCH", "/-/trash", body={"days": 7}, timeout_s=60).ok
@@ -120,7 +121,8 @@ def _ordinary() -> History:
 
 
 def _hostile() -> History:
-    history, by = History(), f"{BIDI}&amp;\"'{LONG}"
+    history = History()
+    by = f"{BIDI}&amp;\"'{LONG}"
     names = (SCRIPT, BIDI, LONG, "line\nbreak", "not-utf-8-\udcff", f"{LONG}.d/{LONG}.py")
     history.commit(SCRIPT + LONG, {"README.md": HOSTILE_README, "logo.svg": PICTURE, **dict.fromkeys(names, "WW\n")}, by=by)
     history.tag(HOSTILE_BRANCH + "1")

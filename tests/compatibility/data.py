@@ -176,7 +176,8 @@ def _accounts(cluster):
 
 def _large_files(cluster):
     _create(cluster, "alice/art")
-    work, content = Work.init(cluster.folder / "art"), random.randbytes(3000)
+    work = Work.init(cluster.folder / "art")
+    content = random.randbytes(3000)
     (work.path / "logo.bin").write_bytes(content)
     work.git("remote", "add", "origin", cluster.remote(1, "alice/art"))
     for line in ("lfs install --local", "lfs track *.bin", "add .", "commit -m logo", "push origin main", "lfs lock logo.bin"):
@@ -324,7 +325,10 @@ def _describe(cluster):
 def _archive(cluster, path, *more):
     def portable(member):
         """Excludes files that contain absolute paths or process IDs."""
-        member.uid, member.gid, member.uname, member.gname = 0, 0, "", ""
+        member.uid = 0
+        member.gid = 0
+        member.uname = ""
+        member.gname = ""
         return None if re.search(r"node-\d/(log|process\.json|data/\.quarantine/.*/alternates)$", member.name) else member
 
     (cluster.folder / "expected.json").write_text(json.dumps(cluster.expected, indent=1))

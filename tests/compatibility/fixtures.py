@@ -69,7 +69,8 @@ class Installation(Cluster):
         inherited |= {"HOME": str(self.folder), "XDG_CONFIG_HOME": str(self.folder / ".config")}  # ``login`` writes here
         inherited.pop("GIT_CONFIG_GLOBAL", None)
         python = self.nodes_python if self.nodes_python and arguments[0] in ("up", "start") else self.python
-        arguments, environment = ["-C", str(self.home), *arguments], {**inherited, **self.settings, **(env or {})}
+        arguments = ["-C", str(self.home), *arguments]
+        environment = {**inherited, **self.settings, **(env or {})}
         if python == sys.executable:
             return run_gitquorum(arguments, environment, self.folder, timeout_s, ok)
         return run([python, "-P", "-m", "node", *arguments], environment, self.folder, timeout_s, ok)
@@ -107,10 +108,12 @@ class Installation(Cluster):
         return response.body
 
     def changes(self, node, name):
-        found, since = [], 0
+        found = []
+        since = 0
         while since is not None:
             page = self.read(node, f"/repos/{name}/history?since={since}&limit=200")
-            found, since = found + page["changes"], page["next"]
+            found = found + page["changes"]
+            since = page["next"]
         return found
 
     def records(self, node):

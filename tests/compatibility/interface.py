@@ -117,7 +117,8 @@ def _prepare(cluster):
 
 
 def _command(cluster, call, known):
-    arguments, words = call.split()[1:], re.sub(r" -C \S+", "", call).split()
+    arguments = call.split()[1:]
+    words = re.sub(r" -C \S+", "", call).split()
     is_group = any(re.fullmatch(f"command gitquorum {words[1]} [a-z-]+", fact) and " -" not in fact for fact in known)
     if f"command {' '.join(words[: 3 if is_group else 2])}" not in known:
         return
@@ -139,7 +140,8 @@ def _request(cluster, call, values):
     method, path, *body = _IF_MATCH.sub("", call).split(maxsplit=2)
     headers = {"X-Gitquorum-Drill": DRILL_TOKEN} if "/drill/" in path and not cluster.token else {}
     if method == "PAGE":
-        method, headers = "GET", {"Accept": "text/html", "Cookie": _sign_in(cluster)}
+        method = "GET"
+        headers = {"Accept": "text/html", "Cookie": _sign_in(cluster)}
     elif "/info/lfs/" in path:
         headers = dict.fromkeys(("Accept", "Content-Type"), "application/vnd.git-lfs+json")
     elif method != "GET" and path.startswith(_FOR_OPERATORS):

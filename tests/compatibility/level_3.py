@@ -74,7 +74,8 @@ def _release(cluster, name, tag, /, **more):
 
 def _upload(cluster, name, release, query, content=None, content_type="application/octet-stream"):
     """Uploads an asset, and returns its path."""
-    path, content = f"/api/v3{release}/assets?name={query}", content or random.randbytes(300)
+    path = f"/api/v3{release}/assets?name={query}"
+    content = content or random.randbytes(300)
     return f"/repos/{name}/releases/assets/{cluster.write(2, 'POST', path, content, {'Content-Type': content_type})['id']}"
 
 
@@ -156,7 +157,9 @@ def _settings(cluster):
         "repo edit alice/art --archive-lfs",
     ):
         cluster.cli(*line.split())
-    shipped, team, hooks = "/repos/acme/shipped", "/orgs/acme/teams/platform", "/repos/alice/project/hooks"
+    shipped = "/repos/acme/shipped"
+    team = "/orgs/acme/teams/platform"
+    hooks = "/repos/alice/project/hooks"
     key = (cluster.folder / "deploy.pub").read_text().rpartition(" ")[0]
     for request in (
         ("PUT", f"{shipped}/topics", {"names": ["git", "high-availability"]}),

@@ -12,7 +12,8 @@ from tests.support.fakes.source_host import Migration
 
 ENTRIES = 105
 """More than 100 members, grants or tokens are stored in a part."""
-CREATED, PUBLISHED = "2020-01-02T03:04:05Z", "2021-06-07T08:09:10Z"
+CREATED = "2020-01-02T03:04:05Z"
+PUBLISHED = "2021-06-07T08:09:10Z"
 LAST_USE = "/-/last-use?for=erika&limit=1"
 
 

@@ -21,7 +21,8 @@ from tests.support.cluster.harness import Work, git, run
 from tests.support.cluster.service_machine import GID, UID, ServiceMachine
 from tests.support.waiting import wait
 
-PORT, SSH_PORT = 10965, 10966
+PORT = 10965
+SSH_PORT = 10966
 URLS = {"git1": f"https://127.0.0.1:{PORT}", "git2": f"https://127.0.0.2:{PORT}", "git3": f"https://127.0.0.3:{PORT}"}
 REPOSITORY = "ada/web"
 PUBLIC_URL = f"https://localhost:{PORT}"

@@ -25,7 +25,8 @@ class NotAcknowledged(Exception):
 
 class Publisher:
     def __init__(self, cluster, name):
-        self.cluster, self.name = cluster, name
+        self.cluster = cluster
+        self.name = name
         self.turn = threading.Lock()
         """Held during a write. Holding it pauses the client."""
         self.statuses, self.releases, self.assets = {}, {}, {}
@@ -34,7 +35,9 @@ class Publisher:
         """The descriptions and tags whose last write has an unknown outcome."""
         self.outcomes, self.nodes, self.steps = Counter(), Counter(), Counter()
         """The writes by outcome, and the acknowledged ones by node and by step."""
-        self._node, self._number, self._commit = 0, 0, ""
+        self._node = 0
+        self._number = 0
+        self._commit = ""
 
     def write(self, nodes, commit):
         """Takes the next step through the one of ``nodes`` that follows the last. New data refers to ``commit``."""

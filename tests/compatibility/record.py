@@ -24,7 +24,8 @@ LATER_STATES = (
 
 
 def record(release, checkout, scratch):
-    target, python = FOLDER / release, str(checkout / ".venv/bin/python")
+    target = FOLDER / release
+    python = str(checkout / ".venv/bin/python")
     assert release in RELEASES, f"add {release} to RELEASES in fixtures.py"
     check_runs_own_source(checkout)
     target.mkdir(parents=True, exist_ok=True)

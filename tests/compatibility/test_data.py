@@ -382,7 +382,8 @@ def write_metadata(cluster, word):
             statuses.insert(0, added)
 
         old = next(each for each in expected["releases"] if each["id"] == expected["latest"])
-        gone, content = old["assets"].pop(0), f"written {word}".encode()
+        gone = old["assets"].pop(0)
+        content = f"written {word}".encode()
         write(3, "DELETE", f"/releases/assets/{gone['id']}")
         del expected["assets"][str(gone["id"])]
         added = write(1, "POST", f"/releases/{old['id']}/assets?name={word}.txt", content, {"Content-Type": "text/plain"})
@@ -422,7 +423,8 @@ def check_quotas(cluster, node):
 
 def check_job_token(cluster, node):
     """Checks that the job token can write only bot/*."""
-    work, url = clone(cluster, node, "alice/project"), cluster.remote(node, "alice/project", cluster.expected["job_token"])
+    work = clone(cluster, node, "alice/project")
+    url = cluster.remote(node, "alice/project", cluster.expected["job_token"])
     assert "[remote rejected]" in work.git("push", url, "main:other", ok=False).err
     work.git("push", url, "main:bot/x")
     work.git("push", url, ":bot/x")
@@ -431,13 +433,15 @@ def check_job_token(cluster, node):
 def check_regions(cluster, branch):
     """Checks that the node list and the outpost's conflict ref are unchanged, and that the outpost forwards a new push."""
     check_no_data_was_given_up(cluster)
-    listed, expected = cluster.read(2, "/-/nodes"), cluster.expected["node_list"]
+    listed = cluster.read(2, "/-/nodes")
+    expected = cluster.expected["node_list"]
     assert all(listed[key] == expected[key] for key in ("home", "replicas", "read_replicas"))
     kept = [{key: each[key] for key in ("node_id", "url", "public_keys", "state", "region")} for each in expected["nodes"]]
     assert restricted(listed["nodes"], kept) == kept
     conflicts = cluster.expected["conflicts"]
     assert restricted(cluster.read(2, "/repos/alice/far/conflicts")["conflicts"], conflicts) == conflicts
-    work, refs = clone(cluster, FAR_NODE, "alice/far"), cluster.expected["repositories"]["alice/far"]["refs"]
+    work = clone(cluster, FAR_NODE, "alice/far")
+    refs = cluster.expected["repositories"]["alice/far"]["refs"]
     refs[f"refs/heads/{branch}"] = work.commit()
     assert "taken by the outpost eu" in work.git("push", "origin", f"main:{branch}").err
     wait_until_home_has(cluster, refs)
@@ -490,7 +494,8 @@ def check_large_files(cluster, node):
 
 def check_rights(cluster, node):
     """Checks that Bob's group can write to unprotected branches of alice/project, and that only alice/again is public."""
-    bob, work = cluster.expected["bob_token"], clone(cluster, node, "alice/project")
+    bob = cluster.expected["bob_token"]
+    work = clone(cluster, node, "alice/project")
     for token, readable in ((bob, {"project", "again"}), ("", {"again"})):
         for name in ("project", "again", "busy"):
             listed = work.git("ls-remote", cluster.remote(node, f"alice/{name}", token), ok=False)

@@ -96,7 +96,8 @@ def test_a_push_in_progress_completes_despite_sigterm(containers: Containers, wo
     client.endheaders(body[: len(body) // 2])
     wait_until_read(parts.netloc)
 
-    node, since = containers.node(1), time.time()
+    node = containers.node(1)
+    since = time.time()
     stopping = threading.Thread(target=node.stop, kwargs={"timeout": STOP_TIMEOUT_S})
     began = time.monotonic()
     stopping.start()
@@ -126,7 +127,8 @@ def test_a_stalled_push_does_not_delay_shutdown_beyond_the_deadline(containers: 
     client.putheader("Content-Length", str(len(body) + 1000))
     client.endheaders(body)
     wait_until_read(parts.netloc)
-    node, began = containers.node(1), time.monotonic()
+    node = containers.node(1)
+    began = time.monotonic()
     node.stop(timeout=STOP_TIMEOUT_S)
     seconds = time.monotonic() - began
     client.close()
@@ -138,7 +140,8 @@ def test_a_stalled_push_does_not_delay_shutdown_beyond_the_deadline(containers: 
 def test_pushes_to_a_stopping_node_are_either_stored_or_refused(containers: Containers, work: Work) -> None:
     """Pushes repeatedly to the node that gets SIGTERM. Every acknowledged push must be in the other nodes' history."""
     name = containers.create()
-    url, node = containers.url(1, name), containers.node(1)
+    url = containers.url(1, name)
+    node = containers.node(1)
     acknowledged: list[str] = []
     stopping = threading.Timer(1.0, node.stop, kwargs={"timeout": STOP_TIMEOUT_S})
     give_up_at = time.monotonic() + 60

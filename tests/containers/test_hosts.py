@@ -27,7 +27,8 @@ pytestmark = [
     pytest.mark.timeout(1800),
 ]
 
-NEWER_CHECKOUT, NEWER_VERSION = "/root/newer", f"{__version__}.post1"
+NEWER_CHECKOUT = "/root/newer"
+NEWER_VERSION = f"{__version__}.post1"
 COMMANDS_MAX = 10
 PUSHES_MAX = 1000
 PAUSE_S = 3
@@ -97,7 +98,9 @@ def test_hosts_without_a_broker_survive_a_kill(hosts: dict[str, Host]) -> None:
 
 def set_up(hosts: dict[str, Host], heading: str) -> Reader:
     """Follows the page's section up to the first push, and then the commands that the last ``setup`` has printed."""
-    steps, reader, laptop = blocks(heading), Reader(hosts), hosts[LAPTOP]
+    steps = blocks(heading)
+    reader = Reader(hosts)
+    laptop = hosts[LAPTOP]
     commands = [command for step in steps for _ in step.machines for command in step.commands]
     assert len([each for each in commands if re.search(r"^(sudo )?(gitquorum|make) ", each)]) <= COMMANDS_MAX
     assert not [each for each in commands if re.search(r"\b(scp|rsync|sftp|ssh|curl|wget) ", each.replace("--ssh", ""))]
@@ -131,7 +134,8 @@ def check_that_private_keys_stayed_at_home(hosts: dict[str, Host]) -> None:
 
 def use_ssh(reader: Reader) -> None:
     """Clones from the SSH URL that ``setup`` has printed, and pushes to every host."""
-    laptop, url = reader.hosts[LAPTOP], reader.latest(r"ssh://\S+")
+    laptop = reader.hosts[LAPTOP]
+    url = reader.latest(r"ssh://\S+")
     as_user(laptop, "mkdir -m 700 ~/.ssh; ssh-keygen -q -t ed25519 -N '' -f ~/.ssh/id_ed25519")
     as_user(laptop, "gitquorum key add ~/.ssh/id_ed25519.pub --name laptop")
     as_user(laptop, "gitquorum ssh known-hosts >> ~/.ssh/known_hosts")
@@ -195,7 +199,8 @@ class Load:
     """Clients that push with stock git, one through each host."""
 
     def __init__(self, hosts: dict[str, Host]) -> None:
-        self._hosts, self._stop = hosts, threading.Event()
+        self._hosts = hosts
+        self._stop = threading.Event()
         self._disturbed: str | None = None
         self._acknowledged: list[tuple[str, Ran]] = []
         self._unexcused: list[str] = []
@@ -214,7 +219,8 @@ class Load:
     @contextmanager
     def disturbing(self, name: str) -> Iterator[None]:
         """Lets pushes through this host fail. Afterwards, the host must acknowledge a push again."""
-        self._disturbed, begin = name, len(self._acknowledged)
+        self._disturbed = name
+        begin = len(self._acknowledged)
         yield
         end = len(self._acknowledged)
         assert end > begin, f"no push was acknowledged while {name} was disturbed"

@@ -98,7 +98,8 @@ def test_a_cluster_starts_again_from_its_backup_with_the_same_host_keys_and_webh
         hosts[name].run(f"""sed -i '1i hook_targets = ["{RECEIVER}"]' /srv/gitquorum/node.toml; systemctl restart gitquorum""")
     operator.assert_healthy()
     add = f"gitquorum hook add ci {RECEIVER}/events --repos {REPOSITORY} --format github --json"
-    secret, host_keys = hosts["git1"].run(add).json()["secret"], hosts["git2"].run("gitquorum ssh known-hosts").out
+    secret = hosts["git1"].run(add).json()["secret"]
+    host_keys = hosts["git2"].run("gitquorum ssh known-hosts").out
     operator.section("backup", "Make a backup")
     hosts["git1"].copy_to(hosts[LAPTOP], "backup")
 

@@ -36,8 +36,11 @@ class Report:
 
 async def crawl(url, repository, token="", pages_max=500):
     """``url`` is the node's address, with the path of ``public_url`` if it has one."""
-    origin, start = str(URL(url).origin()), f"{url}/{repository}"
-    report, sources, turns = Report(), {start: "the start"}, Counter()
+    origin = str(URL(url).origin())
+    start = f"{url}/{repository}"
+    report = Report()
+    sources = {start: "the start"}
+    turns = Counter()
     queues = defaultdict(deque, {"": deque([start])})
     async with aiohttp.ClientSession(headers={"Accept": "text/html,*/*"}, cookie_jar=aiohttp.CookieJar(unsafe=True)) as session:
         if token:

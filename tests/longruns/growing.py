@@ -58,16 +58,21 @@ class Client:
     """Pushes to its own branch. Every third push contains a large file and a large pack, and is followed by a clone."""
 
     def __init__(self, scene, number):
-        self.scene, self.ssh = scene, number % 2
-        self.repository, self.branch = scene.repositories[number % len(scene.repositories)], f"client-{number}"
-        self.path, self.commits, self.acknowledged = scene.folder / self.branch, 0, []
+        self.scene = scene
+        self.ssh = number % 2
+        self.repository = scene.repositories[number % len(scene.repositories)]
+        self.branch = f"client-{number}"
+        self.path = scene.folder / self.branch
+        self.commits = 0
+        self.acknowledged = []
         self.busy = threading.Lock()
         scene.git("init", "-b", self.branch, self.path)
         scene.git("lfs", "install", "--local", cwd=self.path)
         (self.path / ".gitattributes").write_text("*.bin filter=lfs -text\n")
 
     def step(self):
-        scene, large = self.scene, self.commits % 3 == 0
+        scene = self.scene
+        large = self.commits % 3 == 0
         self.commits += 1
         (self.path / "file").write_bytes(os.urandom(LARGE_BYTES if large else 100))
         if large:
@@ -97,11 +102,16 @@ class Client:
 
 class Scene:
     def __init__(self, folder, receiver, options):
-        self.folder, self.receiver, self.options = folder, receiver, options
-        self.home, self.restored = Home(folder / "state"), Home(folder / "restored")
+        self.folder = folder
+        self.receiver = receiver
+        self.options = options
+        self.home = Home(folder / "state")
+        self.restored = Home(folder / "restored")
         self.python = str(options.release.resolve() / ".venv/bin/python") if options.release else NEW
         self.repositories = [f"ada/project-{number}" for number in range(options.repositories)]
-        self.done, self.failures, self.began_at = [], [], time.monotonic()
+        self.done = []
+        self.failures = []
+        self.began_at = time.monotonic()
 
     def cli(self, *arguments, home=None):
         environment = {name: value for name, value in os.environ.items() if not name.startswith("GITQUORUM_")}
@@ -123,7 +133,8 @@ class Scene:
         sys.stdout.flush()
 
     def found(self):
-        options, port = self.options, free_port_range(self.options.to)
+        options = self.options
+        port = free_port_range(self.options.to)
         self.cli("up", "--nodes", options.nodes, "--broker", options.broker, "--base-port", port, "--admin", "ada")
         self.serving = self.founders = self.everybody = self.home.load().nodes
 
@@ -224,7 +235,8 @@ class Scene:
 
     def check_clones(self, node, tips):
         """Checks that clones contain each client's last push. That push descends from all earlier pushes by the same client."""
-        found, header = set(), f"http.extraHeader=Authorization: {authorization(node.url)['Authorization']}"
+        found = set()
+        header = f"http.extraHeader=Authorization: {authorization(node.url)['Authorization']}"
         for name in self.repositories:
             self.git("clone", "--mirror", "-c", header, f"{node.url}/{name}.git", mirror := self.folder / "mirror.git")
             self.git("fsck", "--strict", cwd=mirror)

@@ -78,17 +78,20 @@ class Browser:
     """A web client, which signs in at node 1 if it is given a token."""
 
     def __init__(self, cluster: Lab, token: str = "") -> None:
-        self._cluster, self._cookie = cluster, ""
+        self._cluster = cluster
+        self._cookie = ""
         if token:
             self._cookie = self.get(1, "/-/sign-in", {"token": token}).headers["set-cookie"].partition(";")[0]
 
     def get(self, node: int, path: str, form: Mapping[str, str] | None = None) -> Got:
-        url, began_at = self._cluster.node(node).url, time.monotonic()
+        url = self._cluster.node(node).url
+        began_at = time.monotonic()
         headers = {"Accept": "text/html", "Accept-Encoding": "gzip", "Cookie": self._cookie, "Origin": url}
         with closing(HTTPConnection(urlsplit(url).netloc, timeout=60)) as connection:
             connection.request("POST" if form else "GET", path, urlencode(form) if form else None, headers)
             answer = connection.getresponse()
-            body, took_s = answer.read(), time.monotonic() - began_at
+            body = answer.read()
+            took_s = time.monotonic() - began_at
         body = gzip.decompress(body) if body.startswith(b"\x1f\x8b") else body
         return Got(answer.status, {name.lower(): value for name, value in answer.getheaders()}, body, took_s)
 
@@ -146,7 +149,8 @@ class Tally:
 
 def watch(cluster: Lab, pushes: int, per_s: float = PER_S) -> Tally:
     """Sends at least ``pushes`` pushes, and continues until the visitors have requested every page."""
-    tally, viewers = Tally(), {"account": account(cluster, "viewer"), "stranger": Browser(cluster)}
+    tally = Tally()
+    viewers = {"account": account(cluster, "viewer"), "stranger": Browser(cluster)}
     admin = account(cluster, "chief", admin=True)
     _edit(cluster, {"town": {"kind": "group"}, tally.mark: {"kind": "group"}})
     names = [cluster.create(f"{tally.mark}/{tally.mark}-{number}") for number in range(PRIVATE)]
@@ -159,7 +163,8 @@ def watch(cluster: Lab, pushes: int, per_s: float = PER_S) -> Tally:
             client.push("refs/heads/main", ZERO, *commit(ZERO, text))
     tally.refused = re.findall(r'/-/push/([^"]+)', admin.get(1, "/-/cluster").body.decode())[:1]
     assert "✗ refused" in admin.get(1, f"/-/push/{tally.refused[0]}").words
-    done, began_at = Event(), time.monotonic()
+    done = Event()
+    began_at = time.monotonic()
     with ThreadPoolExecutor(PUSHERS) as pool:
         pushers = [pool.submit(_push, cluster, n, names[n % PRIVATE], tally, done, per_s) for n in range(PUSHERS)]
         try:
@@ -190,7 +195,8 @@ def _round(tally: Tally, who: str, browser: Browser, turn: int, name: str, own: 
         tally.guess(browser, next(nodes), f"{who}, a repository", f"/{name}{page}", f"/{absent}{page}")
     tally.guess(browser, next(nodes), f"{who}, an owner", f"/{tally.mark}", f"/{absent.partition('/')[0]}")
     for txn in (tally.committed[-1], tally.refused[-1]):
-        node, none = next(nodes), f"{txn[:-4]}zzzz"
+        node = next(nodes)
+        none = f"{txn[:-4]}zzzz"
         tally.guess(browser, node, f"{who}, a push", f"/-/push/{txn}", f"/-/push/{none}")
         tally.guess(
             browser, node, f"{who}, a base", f"/-/push/{txn}?repo={name}&base=1", f"/-/push/{none}?repo={absent}&base=1"
@@ -200,7 +206,9 @@ def _round(tally: Tally, who: str, browser: Browser, turn: int, name: str, own: 
 
 def _push(cluster: Lab, pusher: int, name: str, tally: Tally, done: Event, per_s: float) -> None:
     """Pushes at a fixed rate, catching up when late. Some pushes are invalid, so that the cluster page has refusals to list."""
-    ref, old, began_at = f"refs/heads/{tally.mark}-{pusher}", ZERO, time.monotonic()
+    ref = f"refs/heads/{tally.mark}-{pusher}"
+    old = ZERO
+    began_at = time.monotonic()
     with closing(cluster.client(1 + pusher % 3, name, 60)) as client:
         for number in count():
             if done.wait(max(0.0, began_at + (number * PUSHERS + pusher) / per_s - time.monotonic())):

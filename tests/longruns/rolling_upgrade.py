@@ -81,8 +81,12 @@ class Load:
 
     def __init__(self, cluster, plan, publishers):
         self.up = NODES
-        self.pushes, self.publishers = [], publishers
-        self._cluster, self._plan, self._stop, self._clients = cluster, plan, threading.Event(), []
+        self.pushes = []
+        self.publishers = publishers
+        self._cluster = cluster
+        self._plan = plan
+        self._stop = threading.Event()
+        self._clients = []
         self._awaited = threading.Event()
 
     @contextmanager
@@ -110,9 +114,11 @@ class Load:
                 publisher.write(self.up, newest.new)
 
     def _push(self, number):
-        name, tip = REPOSITORIES[number % len(REPOSITORIES)], ZERO
+        name = REPOSITORIES[number % len(REPOSITORIES)]
+        tip = ZERO
         while self._pause():
-            word, up = os.urandom(8).hex(), self.up
+            word = os.urandom(8).hex()
+            up = self.up
             if tip == ZERO:
                 ref = f"refs/heads/{word}"
             with closing(self._cluster.client(up[number % len(up)], name)) as client:
@@ -122,7 +128,8 @@ class Load:
 
     def wait_for_progress(self):
         """Waits until every node that is up has acknowledged more pushes, and more writes of statuses or releases."""
-        start, before = len(self.pushes), self.published("nodes")
+        start = len(self.pushes)
+        before = self.published("nodes")
 
         def progressed():
             counts = Counter(each.node for _, each in self.pushes[start:] if each.fate is Fate.ACKNOWLEDGED)
@@ -158,16 +165,22 @@ def gitquorum(python, home, *arguments, code=0):
 
 class RollingUpgrade:
     def __init__(self, cluster, load, old, plan):
-        self.cluster, self.load, self.old, self.plan = cluster, load, old, plan
+        self.cluster = cluster
+        self.load = load
+        self.old = old
+        self.plan = plan
         self.home = cluster.home
-        self.old_level, self.old_version = level_of(cluster), cluster.local(1, "/health").get("version")
-        self.upgraded, self.cluster_id = set(), ""
+        self.old_level = level_of(cluster)
+        self.old_version = cluster.local(1, "/health").get("version")
+        self.upgraded = set()
+        self.cluster_id = ""
         self.first_incarnations = self.incarnations()
         self.backups, self.old_disk = (self.home.folder.with_name(name) for name in ("backups", "old-disk"))
 
     def run(self):
         for stage in ("before", *self.plan.stages):
-            start, published = len(self.load.pushes), self.load.published("outcomes")
+            start = len(self.load.pushes)
+            published = self.load.published("outcomes")
             getattr(self, stage)()
             self.load.wait_for_every_step()
             self.load.wait_for_progress()
@@ -328,7 +341,9 @@ def logged_errors(cluster):
 
 def upgrade_from(release, folder, plan):
     """Runs the plan on a new cluster in ``folder``, and yields a summary of each stage. ``release`` is a checkout."""
-    old, home, port = str(release / ".venv/bin/python"), Home(folder / ".gitquorum"), free_port_range(len(NODES))
+    old = str(release / ".venv/bin/python")
+    home = Home(folder / ".gitquorum")
+    port = free_port_range(len(NODES))
     with ExitStack() as stack:
         stack.callback(gitquorum, NEW, home, "down")
         founders = 1 if plan.grown else len(NODES)

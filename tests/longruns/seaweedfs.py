@@ -22,7 +22,8 @@ from tests.support.cluster.lfs import cloned, track
 from tests.support.waiting import wait
 
 FILES = 111
-KEY, SECRET = "gitquorum", "only-for-this-test"
+KEY = "gitquorum"
+SECRET = "only-for-this-test"
 
 
 @contextmanager
@@ -65,7 +66,8 @@ def check(weed: str, folder: Path, server: ExitStack) -> Iterator[str]:
         cluster.up()
         wait(lambda: not any(problems()), 60, "the bucket is accepted", 1)
         yield f"accepted; it ignores checksums: {any(key.endswith('/mismatch') for key in keys())}"
-        name, work = cluster.create(), Work.init(folder / "work")
+        name = cluster.create()
+        work = Work.init(folder / "work")
         files = {f"file-{number}": os.urandom(5000 if number else 20_000_000) for number in range(FILES)}
         track(work, **files)
         work.git("push", cluster.url(1, name), "main")

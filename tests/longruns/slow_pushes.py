@@ -90,7 +90,8 @@ def told(cluster: Lab, pushes: int, words: str, name: str) -> dict[str, object]:
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--pushes", type=int, default=20)
-    pushes, result = parser.parse_args().pushes, {}
+    pushes = parser.parse_args().pushes
+    result = {}
     with lab() as cluster:
         for name, (trouble, words) in TROUBLES.items():
             with trouble(cluster):

@@ -90,7 +90,8 @@ def alertmanager(home: Path, folder: Path, times: int) -> Iterator[str]:
 
 @contextmanager
 def _running(folder: Path, program: str, *options: str) -> Iterator[str]:
-    address, log = f"127.0.0.1:{free_port_range(1)}", folder / f"{Path(program).name}.log"
+    address = f"127.0.0.1:{free_port_range(1)}"
+    log = folder / f"{Path(program).name}.log"
     with open(log, "wb") as file:
         process = subprocess.Popen([program, *options, f"--web.listen-address={address}"], cwd=folder, stdout=file, stderr=file)
 

@@ -91,7 +91,8 @@ def the_broker_restarts_in_a_minute(main: Scraped) -> None:
 
 @situation(15)
 def the_network_fails_for_20_s(main: Scraped) -> None:
-    start, end = 6 * MINUTE, 6 * MINUTE + 20
+    start = 6 * MINUTE
+    end = 6 * MINUTE + 20
     main.no_quorum(start, end)
     main.set("doubt_seconds", lambda time: time - start, start, end)
     main.set("requests_total", 0, start + 1, end + STEP_S, route="push", told="ok")

@@ -101,7 +101,8 @@ def test_opensearch_indexes_every_log_line_without_a_mapping(tmp_path: Path) -> 
 
 def three_pushes(cluster: Cluster, folder: Path) -> list[str]:
     """Pushes with a ``traceparent``, with one node down, and while the quorum is lost. Returns the transactions."""
-    url, work = cluster.url(1, cluster.create()), Work.init(folder / "work")
+    url = cluster.url(1, cluster.create())
+    work = Work.init(folder / "work")
     work.commit()
     linked = work.git("-c", f"http.extraHeader=traceparent: 00-{CLIENTS_TRACE}-b7ad6b7169203331-01", "push", url, "main")
     cluster.kill(3)
@@ -132,7 +133,8 @@ def own(folder: Path, settings: dict[str, str]) -> Iterator[Cluster]:
 @contextmanager
 def serving(command: list, folder: Path, port: int = 0, user: str | None = None, **env: str) -> Iterator[None]:
     """Runs a server, and waits until it listens on ``port``."""
-    log, env = folder / f"{Path(command[0]).name}.log", {"PATH": os.environ["PATH"], **env}
+    log = folder / f"{Path(command[0]).name}.log"
+    env = {"PATH": os.environ["PATH"], **env}
     with log.open("wb") as out, subprocess.Popen(command, cwd=folder, env=env, stdout=out, stderr=out, user=user) as server:
         try:
             wait(lambda: not port or connects("127.0.0.1", port) or server.poll() is not None, 240, f"{log.stem} listens", 0.5)
@@ -167,12 +169,14 @@ def span_sink() -> Iterator[tuple[str, list]]:
 @contextmanager
 def opensearch() -> Iterator[int]:
     """Installs and runs OpenSearch, and yields its port. It refuses to run as root, so its folder is open to other users."""
-    user, (port, transport) = "nobody" if os.geteuid() == 0 else None, free_ports(2)
+    user = "nobody" if os.geteuid() == 0 else None
+    port, transport = free_ports(2)
     with tempfile.TemporaryDirectory(prefix="opensearch-") as name:
         (folder := Path(name)).chmod(0o755)
         install = ["micromamba", "create", "--quiet", "--yes", "--channel", "conda-forge", "--prefix", f"{folder}/conda"]
         run([*install, "opensearch"], os.environ, folder, INSTALL_S)
-        home, state = folder / "conda/libexec/opensearch", folder / "state"
+        home = folder / "conda/libexec/opensearch"
+        state = folder / "state"
         for lacking in ("plugins", "extensions"):
             (home / lacking).mkdir(exist_ok=True)
         options = shutil.copytree(home / "config", state / "config") / "jvm.options"

@@ -17,12 +17,15 @@ from tests.support.waiting import wait
 
 pytestmark = [installed, pytest.mark.cluster, pytest.mark.slow, pytest.mark.timeout(600)]
 
-CLIENTS, PUSHES = 4, 25
+CLIENTS = 4
+PUSHES = 25
 PATIENT = {"GITQUORUM_PREPARE_TIMEOUT_S": "10"}
 """A long timeout, so that a broker stall aborts none of the hundred pushes. The test expects exact counts."""
 
-COMMITTED, TIMED = 'writes_total{outcome="committed"}', "write_seconds_count"
-JUDGED, DECIDED = 'phase_seconds_count{phase="judge"}', 'phase_seconds_count{phase="decide"}'
+COMMITTED = 'writes_total{outcome="committed"}'
+TIMED = "write_seconds_count"
+JUDGED = 'phase_seconds_count{phase="judge"}'
+DECIDED = 'phase_seconds_count{phase="decide"}'
 
 ELSEWHERE = {
     "tests/integration/telemetry/test_readings.py": """access_age_seconds alarms behind_seconds

@@ -47,7 +47,8 @@ def test_the_receiver_is_notified_of_the_start_and_end_of_each_fault(tmp_path: P
 
 def test_every_series_used_by_a_graph_or_rule_exists(cluster: Cluster, tmp_path: Path) -> None:
     tool("promtool", "check", "config", cluster.home / "prometheus.yml")  # written by ``gitquorum up``
-    name, work = cluster.create(), Work.init(tmp_path / "work")
+    name = cluster.create()
+    work = Work.init(tmp_path / "work")
     with watched(cluster, tmp_path, TIMES) as watch:
 
         def all_have_values() -> bool:

@@ -28,7 +28,8 @@ from tests.support.waiting import wait
 from tests.support.wire import push
 
 MIB = 1024**2
-DISK_BYTES, RESERVE_BYTES = 256 * MIB, 4 * MIB
+DISK_BYTES = 256 * MIB
+RESERVE_BYTES = 4 * MIB
 HOOK = "node-1/pre-receive"
 ALERTS = {"NodeDown node-3", "NoWriteQuorum", "DiskFilling node-1", "DiskRefuses node-1", "Failing"}
 
@@ -39,10 +40,13 @@ class AlertRun:
     def __init__(self, cluster: Cluster, watch: Watched, times: int, one_in: int) -> None:
         self.lines: list[str] = []
         self.pushes = Counter[str]()
-        self._cluster, self._watch, self._one_in = cluster, watch, one_in
+        self._cluster = cluster
+        self._watch = watch
+        self._one_in = one_in
         self._patience_s = 240 + 1200 / times  # one late scrape restarts an alert's waiting period
         self._filler = cluster.home / "node-1" / "data" / ".trash" / "filler"
-        self._name, self._numbers = cluster.create(), count(1)
+        self._name = cluster.create()
+        self._numbers = count(1)
 
     def run(self) -> None:
         filled_at = self._fill(0.9)

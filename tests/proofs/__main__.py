@@ -23,7 +23,8 @@ PAGE = ROOT / "docs/internals/verification.md"
 
 
 def main():
-    options, results = _options(), Results(ROOT / ".proofs" / __version__)
+    options = _options()
+    results = Results(ROOT / ".proofs" / __version__)
     if options.list:
         for proof in PROOFS.values():
             state = "passed" if results.has_passed(proof) else "FAILED" if results.run_of(proof) else "not run"

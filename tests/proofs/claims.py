@@ -6,7 +6,8 @@ OLD_RELEASES = {".proofs/checkout-0.3.0": "0252c061", ".proofs/checkout-0.4.0": 
 """The checkouts that a command may name. They are extracted from this repository's history."""
 
 _SCHEDULES = (r"^(\d+) schedules from seed",)
-_WRITES, _READS = r"^acknowledged +(\d+)", r"^reads +(\d+)"
+_WRITES = r"^acknowledged +(\d+)"
+_READS = r"^reads +(\d+)"
 _ALONE = "longruns.nemesis.standalone"
 
 PROTOCOL = [

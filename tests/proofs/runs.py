@@ -58,7 +58,8 @@ class Results:
 
 def run_all(proofs, results, cores, say):
     """Starts the longest proofs first, as many at once as the cores allow. An interruption stops those that are running."""
-    waiting, running = sorted(proofs, key=lambda proof: -proof.minutes), []
+    waiting = sorted(proofs, key=lambda proof: -proof.minutes)
+    running = []
     try:
         while waiting or running:
             room = cores - sum(each.proof.cores for each in running)
@@ -82,7 +83,8 @@ def run_all(proofs, results, cores, say):
 class _Process:
     def __init__(self, proof, results):
         results.forget(proof)
-        self.proof, self._began_at = proof, time.monotonic()
+        self.proof = proof
+        self._began_at = time.monotonic()
         with results.log(proof).open("w") as log:
             self._process = subprocess.Popen(
                 f"exec {proof.shell_command}",

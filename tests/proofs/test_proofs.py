@@ -22,7 +22,8 @@ def results(tmp_path, monkeypatch):
 
 
 def test_only_a_proof_that_passed_and_printed_its_figures_has_a_result(results):
-    failing, silent = replace(GOOD, name="failing", command="false"), replace(GOOD, name="silent", command="true")
+    failing = replace(GOOD, name="failing", command="false")
+    silent = replace(GOOD, name="silent", command="true")
     run_all([GOOD, failing, silent], results, 2, lambda _: None)
     unproven = []
     rows = table([GOOD, failing, silent, replace(GOOD, name="absent")], results, unproven).splitlines()[2:]

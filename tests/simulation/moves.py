@@ -31,7 +31,8 @@ class Moves:
         self._listed = 1
 
     def hand_over(self) -> None:
-        rng, sim = self._rng, self._sim
+        rng = self._rng
+        sim = self._sim
         if (node := self._voter()) is None:
             return
         old = node.register.voters

@@ -83,8 +83,11 @@ class RandomConditions(Conditions):
         self._apply_s = rng.choice((0.0, 0.0, 0.05))
         self._gather_s = rng.choice((None, None, 0.002, 0.03))
         self._unstaged = rng.choice(profile.unstaged)
-        self.far, self._lies = rng.choice(profile.far), rng.choice(profile.lies)
-        self._targeted_kinds, self._aimed_at, self._down_s = profile.targeted_kinds, profile.aimed_at, profile.down_s
+        self.far = rng.choice(profile.far)
+        self._lies = rng.choice(profile.lies)
+        self._targeted_kinds = profile.targeted_kinds
+        self._aimed_at = profile.aimed_at
+        self._down_s = profile.down_s
         self._targets: list[TargetedFault] = []
         self._aims: dict[NodeId, tuple[tuple[type[Effect | Written | Pending], type[Message] | None], int]] = {}
         self._cut_power: dict[NodeId, int] = {}
@@ -217,7 +220,9 @@ class RandomConditions(Conditions):
             self.fired[Fault.REPLAYED] += 1
             sim.nodes[sender].deliver(to, envelope)
             return
-        forger, target, message = sender, to, envelope.messages[0]
+        forger = sender
+        target = to
+        message = envelope.messages[0]
         if isinstance(message, Vote):
             message = replace(message, kind=VoteKind.YES, signature=b"forged")
             forger = self.rng.choice([name for name in sim.nodes if name != to] or [sender])
@@ -297,7 +302,8 @@ class RandomConditions(Conditions):
         if (draw := self.rng.random()) < 0.15:
             self.cut_power_soon(node)
         elif draw < 0.25:
-            self._aims[node], self.fragile = ((Written, None), 1), True
+            self._aims[node] = ((Written, None), 1)
+            self.fragile = True
         elif draw < 0.3:
             self.failing.add(node)
         return self.rng.choice((0.01, 0.1, 1.5)) * self.rng.random()
@@ -387,8 +393,10 @@ class RandomConditions(Conditions):
 
     def kill(self, sim: Simulator, name: NodeId, fault: Fault, down_s: float | None = None) -> None:
         """Kills a node, and schedules its restart."""
-        node, rng = sim.nodes[name], self.rng
-        tail, loose = len(node.disk.tail), len(node.disk.loose) + (node.disk.applied > node.disk.marked)
+        node = sim.nodes[name]
+        rng = self.rng
+        tail = len(node.disk.tail)
+        loose = len(node.disk.loose) + (node.disk.applied > node.disk.marked)
         if fault is Fault.CRASH:
             node.crash()
         else:

@@ -129,7 +129,8 @@ class Schedule:
             self._strained.add(name := self._crowd_rng.choice(self._names))
             self.sim.nodes[name].feed(Delayed(self._crowd_rng.choice((0.3, 1.0, 2.0))))
         self.sim.run(self.profile.faults_s)
-        rng, sim = self._rng, self.sim
+        rng = self._rng
+        sim = self.sim
         lost = any(self._in_amnesia(name) for name in self._names)  # while a node has lost data, no other node may fail
         dead = []
         if sim.quorum == "majority" and rng.random() < 0.3 and not lost:
@@ -146,7 +147,10 @@ class Schedule:
     # ------------------------------------------------------------ the plan
 
     def _plan(self) -> None:
-        rng, profile, conditions, names = self._rng, self.profile, self.conditions, self._names
+        rng = self._rng
+        profile = self.profile
+        conditions = self.conditions
+        names = self._names
         for _ in range(rng.randint(*profile.pushes)):
             self._at(self._push)
         for _ in range(rng.choice(profile.rivals)):
@@ -214,7 +218,8 @@ class Schedule:
         """Plans requests for refs, of which only some are followed by a push (C13)."""
         rng = Random(f"announcements {self.seed}")
         for _ in range(rng.choice((0, 0, 3, 8))):
-            at_s, name = rng.uniform(0, self.profile.faults_s - 0.1), rng.choice(self._names)
+            at_s = rng.uniform(0, self.profile.faults_s - 0.1)
+            name = rng.choice(self._names)
             self.sim.after(at_s, self._announce, name)
             if rng.random() < 0.5:
                 self.sim.after(at_s + 0.1 * rng.random(), self._push, name)
@@ -291,7 +296,9 @@ class Schedule:
 
     def _lose_disk(self, name: NodeId | None = None) -> bool:
         """Destroys, rolls back or damages a disk, unless more nodes would then be faulty than the guarantees allow."""
-        sim, rng, conditions = self.sim, self._rng, self.conditions
+        sim = self.sim
+        rng = self._rng
+        conditions = self.conditions
         old = [name for name in self._names if name in self._snapshots]
         name = name or (rng.choice(old) if old and rng.random() < 0.7 else self._any())
         others = sum(self._in_amnesia(other) for other in self._names if other != name)
@@ -315,7 +322,8 @@ class Schedule:
             )
             if fault is Fault.FLIP:
                 # The damaged rows are dropped and fetched again. The journal keeps its identity.
-                disk.epoch, disk.enrolled = node.disk.epoch, node.disk.enrolled
+                disk.epoch = node.disk.epoch
+                disk.enrolled = node.disk.enrolled
                 disk.member_record = replace(node.disk.member_record, state=MemberState.REJOINING, reason="a row is damaged")
             node.disk = disk
         conditions.fired[fault] += 1
@@ -372,7 +380,8 @@ class Schedule:
             node.skew_s += seconds
 
     def _drift(self) -> None:
-        node, now = self.sim.nodes[self._any()], self.sim.now
+        node = self.sim.nodes[self._any()]
+        now = self.sim.now
         rate = self._rng.uniform(0.8, 1.2)
         self._strained.add(node.name)
         node.skew_s += now * (node.rate - rate)
@@ -400,7 +409,8 @@ class Schedule:
         self._sever([(other, one) if into else (one, other) for other in others], both=False)
 
     def _sever(self, pairs: list[tuple[NodeId, NodeId]], *, both: bool) -> None:
-        cut, fault = self.conditions.cut, Fault.CUT if both else Fault.ONE_WAY
+        cut = self.conditions.cut
+        fault = Fault.CUT if both else Fault.ONE_WAY
         every = [*pairs, *((other, one) for one, other in pairs)] if both else pairs
         cut.update(dict.fromkeys(every, fault))
         self.sim.after(self._rng.uniform(0.1, 3.0), self._mend, every)
@@ -446,7 +456,8 @@ class Schedule:
             self._push(name)
 
     def _push(self, name: NodeId | None = None) -> None:
-        node, rng = self.sim.nodes[name or self._any()], self._rng
+        node = self.sim.nodes[name or self._any()]
+        rng = self._rng
         if not node.awake:
             return
         txn = self._begin(node)
@@ -468,7 +479,8 @@ class Schedule:
             node.submit(txn, ChangeKind.UPDATE, (made,), rng.choice(((), (), (pack(txn),), (pack(branch),))))
 
     def _join(self) -> None:
-        node, rng = self.sim.nodes[self._any()], self._rng
+        node = self.sim.nodes[self._any()]
+        rng = self._rng
         if node.awake and (listed := sorted(node.register.packs)):
             txn = self._begin(node)
             node.join(txn, rng.sample(listed, rng.choice((len(listed), rng.randint(1, len(listed))))))
@@ -481,7 +493,8 @@ class Schedule:
             node.sweep(txn)
 
     def _revive(self) -> None:
-        node, reference = self.sim.nodes[self._any()], self.sim.invariants.reference
+        node = self.sim.nodes[self._any()]
+        reference = self.sim.invariants.reference
         if node.awake:
             unreached = reference.objects(node.register.packs) - reference.reached(node.register.refs)
             if words := [word for word in ("main", "topic", *self._submitted) if pack(word).name in unreached]:
@@ -494,10 +507,13 @@ class Schedule:
         self.sim.after(0.01 * self._rng.random(), self._with_files)
 
     def _with_files(self) -> None:
-        node, rng = self.sim.nodes[self._any()], self._rng
+        node = self.sim.nodes[self._any()]
+        rng = self._rng
         if not (node.awake and node.register.exists):
             return
-        txn, word, draw = TxnId(f"t{len(self._submitted) + 1}"), rng.choice(FILES), rng.random()
+        txn = TxnId(f"t{len(self._submitted) + 1}")
+        word = rng.choice(FILES)
+        draw = rng.random()
         self._submitted[txn] = (node.name, node.epoch, self.sim.now)
         if draw < 0.2:
             held = node.register.locks.get("a")
@@ -521,9 +537,11 @@ class Schedule:
             node.read(4.0, self._count_read)
 
     def _read_nearby(self) -> None:
-        rng, sim = self._rng, self.sim
+        rng = self._rng
+        sim = self.sim
         others = [name for name in self._names if name not in sim.invariants.reference.voters.nodes]
-        name, max_age_s = rng.choice(others if others and rng.random() < 0.8 else self._names), rng.choice((0.3, 1.0, 3.0))
+        name = rng.choice(others if others and rng.random() < 0.8 else self._names)
+        max_age_s = rng.choice((0.3, 1.0, 3.0))
         for number in range(12):
             sim.after(0.15 * (number + rng.random()), self._read_bounded, name, max_age_s)
         if trouble := rng.choice((None, self._wall, self._sleep)):
@@ -534,7 +552,8 @@ class Schedule:
             node.bounded.read(max_age_s, 4.0)
 
     def _sleep(self, name: NodeId) -> None:
-        node, seconds = self.sim.nodes[name], self._rng.uniform(0.2, 1.5)
+        node = self.sim.nodes[name]
+        seconds = self._rng.uniform(0.2, 1.5)
         if node.awake and name not in self._stepped and not self.conditions.calm:
             self._slept.add(name)
             self._strained.add(name)
@@ -574,8 +593,10 @@ class Schedule:
 
     def _end_faults(self, dead: list[NodeId]) -> None:
         """Ends all faults, but keeps the ``dead`` nodes down. The other nodes must finish all pending work and keep serving."""
-        sim, conditions = self.sim, self.conditions
-        conditions.calm, conditions.fragile = True, False
+        sim = self.sim
+        conditions = self.conditions
+        conditions.calm = True
+        conditions.fragile = False
         conditions.cut.clear()
         live = [name for name in self._names if name not in dead]
         for name in self._names:

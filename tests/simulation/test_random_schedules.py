@@ -21,7 +21,8 @@ RARE = (111, 129, 142, 225, 265, 270, 317, 350, 443, 456)
 
 
 def test_no_kind_of_fault_breaks_an_invariant() -> None:
-    report, missing = Report(), {*COUNTED, "committed", "aborted", "rejected", "unknown"} - OF_REGIONS
+    report = Report()
+    missing = {*COUNTED, "committed", "aborted", "rejected", "unknown"} - OF_REGIONS
     for seed in chain(RARE, range(ENOUGH)):
         report.add(run_block([seed]))
         assert not report.failures, replay_command(seed)

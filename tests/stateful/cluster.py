@@ -65,7 +65,8 @@ class Cluster(Deployment):
         """The folder that holds the cluster's own folder and the backups."""
         self.stopped = self.skewed = ""
         self._simulation = simulation
-        self.token, self._nodes = "", {}
+        self.token = ""
+        self._nodes = {}
 
     def found(self):
         """Starts a new cluster. The clients' token never expires, because years may pass."""
@@ -143,12 +144,14 @@ class Cluster(Deployment):
     def set_clock(self, node, ahead_s):
         self.correct_clock()
         self.record(f"the clock of {node} is {ahead_s:+,} s off")
-        self._simulation.clocks[node].ahead_ms, self.skewed = ahead_s * 1000, node
+        self._simulation.clocks[node].ahead_ms = ahead_s * 1000
+        self.skewed = node
 
     def correct_clock(self):
         if self.skewed:
             self.record(f"the clock of {self.skewed} is right again")
-            self._simulation.clocks[self.skewed].ahead_ms, self.skewed = 0, ""
+            self._simulation.clocks[self.skewed].ahead_ms = 0
+            self.skewed = ""
             time.sleep(2 * SETTLE_S)
 
     def skip_time(self, seconds):
@@ -170,7 +173,8 @@ class Cluster(Deployment):
     @contextmanager
     def full_disk(self, folder, free_bytes):
         """Lets the folder grow by only ``free_bytes``. A file that does not fit fails when it is synced."""
-        capacity_bytes, fsync = _size_of(folder) + free_bytes, os.fsync
+        capacity_bytes = _size_of(folder) + free_bytes
+        fsync = os.fsync
 
         def sync(descriptor):
             path = Path(os.readlink(f"/proc/self/fd/{descriptor}"))

@@ -16,7 +16,8 @@ from api.git.pkt import FLUSH_PKT, pkt
 from node.protocol.model.ids import ZERO_OID
 
 _PERSON = "a <a@example.org> 1700000000 +0000"
-_COMMIT, _TAG = 1, 4
+_COMMIT = 1
+_TAG = 4
 
 
 class _Immutable:
@@ -57,7 +58,8 @@ class Commit(_Immutable):
     @cached_property
     def objects(self):
         pointer = f"version https://git-lfs.github.com/spec/v1\noid sha256:{self.sha256}\nsize {len(self.content)}\n"
-        blob, tree = Blob.from_string(pointer.encode() if self.is_large else self.content), Tree()
+        blob = Blob.from_string(pointer.encode() if self.is_large else self.content)
+        tree = Tree()
         tree.add(b"file", 0o100644, blob.id)
         parent = f"parent {self.parent.oid}\n" if self.parent else ""
         start = f"tree {tree.id.decode()}\n{parent}author {_PERSON}\ncommitter {_PERSON}\n\n"
@@ -102,7 +104,8 @@ def fetch_request(targets):
 
 def fetched_oids(answer):
     """Returns the IDs of the objects in the answer to a fetch. They are computed from the content."""
-    lines, store = Protocol(io.BytesIO(answer).read, None).read_pkt_seq(), MemoryObjectStore()
+    lines = Protocol(io.BytesIO(answer).read, None).read_pkt_seq()
+    store = MemoryObjectStore()
     store.add_thin_pack(io.BytesIO(b"".join(line[1:] for line in lines if line.startswith(b"\1"))).read, None)
     return set(store)
 

@@ -103,7 +103,8 @@ class _GitLoop(SerialLoop):
     def __init__(self):
         super().__init__()
         self._clock_resolution = 1e-5  # after simulated years, a float cannot hold nanoseconds
-        selector, jump = self._selector, self._selector.select
+        selector = self._selector
+        jump = self._selector.select
 
         def select(timeout):
             if timeout == 0 or len(selector.get_map()) == 1:  # the loop's own socket is always registered
@@ -132,7 +133,9 @@ class _JournalWriter:
     """Stands in for the thread of a ``GroupCommit``, and for the queue that wakes it."""
 
     def __init__(self, target, **_):
-        self._commits, self._loop, self._woken = target.__self__, asyncio.get_running_loop(), False
+        self._commits = target.__self__
+        self._loop = asyncio.get_running_loop()
+        self._woken = False
         self._commits._wake = self
 
     def start(self):
@@ -147,7 +150,8 @@ class _JournalWriter:
         self._loop.call_soon(self._write)
 
     def get(self, *_):
-        woken, self._woken = self._woken, False
+        woken = self._woken
+        self._woken = False
         if not woken:
             raise Empty
 

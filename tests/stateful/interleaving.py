@@ -21,7 +21,8 @@ DELAYS_S = (0, 0, 0, 0, 0.001, 0.003, 0.01, 0.1)
 
 def interleaved(loop, calls, rng):
     """Returns the result of each call."""
-    run, commands = loop.run_until_complete, [_Command(call) for call in calls]
+    run = loop.run_until_complete
+    commands = [_Command(call) for call in calls]
 
     async def delayed(awaitable, delay_s):
         await asyncio.sleep(delay_s)
@@ -47,9 +48,12 @@ class _Command(threading.Thread):
         super().__init__(daemon=True)
         self.task = None
         """The task that the command is waiting for."""
-        self._call, self._value, self._error = call, None, None
+        self._call = call
+        self._value = None
+        self._error = None
         self._process = _process()
-        self._resumed, self._paused = threading.Semaphore(0), threading.Semaphore(0)
+        self._resumed = threading.Semaphore(0)
+        self._paused = threading.Semaphore(0)
         self.start()
 
     def resume(self):

@@ -47,8 +47,11 @@ def _step(weights, first, number):
 class Machine(RuleBasedStateMachine):
     def __init__(self, report, weights=None, first=()):
         super().__init__()
-        self._weights, self._first = weights, list(first)
-        self._report, self._stack, self._scenario = report, ExitStack(), None
+        self._weights = weights
+        self._first = list(first)
+        self._report = report
+        self._stack = ExitStack()
+        self._scenario = None
 
     def _steps(self):
         return strategies.integers(FIRST_NUMBER, FIRST_NUMBER + 2**23).map(partial(_step, self._weights, self._first))
@@ -60,7 +63,8 @@ class Machine(RuleBasedStateMachine):
         if self._scenario is None:
             self._stack.enter_context(seeded_randomness(step.seed))
             self._scenario = self._report.subject(cluster := self._stack.enter_context(new_cluster()), self._report.counts)
-            self._report.steps, self._report.trace = [], cluster.trace
+            self._report.steps = []
+            self._report.trace = cluster.trace
         self._report.steps.append(step)
         if len(self._report.steps) == 1:
             self._scenario.begin()

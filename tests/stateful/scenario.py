@@ -56,7 +56,8 @@ class Scenario:
     """Whether the first steps are the rules that the run still lacks. Otherwise those only get more weight."""
 
     def __init__(self, cluster, counts):
-        self.cluster, self.counts = cluster, counts
+        self.cluster = cluster
+        self.counts = counts
         self.rng = random.Random(0)
         self.numbers = itertools.count(1)
         self.entry_node = ""
@@ -124,14 +125,19 @@ class Scenario:
 class DataScenario(Scenario):
     """A scenario of the rules in ``rules/``."""
 
-    rules, situations, length, scenarios_min = RULES, SITUATIONS, 50, 3
+    rules = RULES
+    situations = SITUATIONS
+    length = 50
+    scenarios_min = 3
 
     def __init__(self, cluster, counts):
         super().__init__(cluster, counts)
-        self.model, self.backups = Model(), Backups()
+        self.model = Model()
+        self.backups = Backups()
         self.focus = ""
         """The repository that was used last. Rules prefer it, so that their effects combine."""
-        self._digests, self._verified = {}, set()
+        self._digests = {}
+        self._verified = set()
 
     def write_randomly(self, count):
         """Applies some of the rules that write to a repository."""
@@ -201,7 +207,8 @@ class DataScenario(Scenario):
     def check(self):
         """Compares the cluster with the model. Skips a repository if neither has changed and no fault has occurred."""
         self.cluster.check_logs()
-        listed, model = self.listed(), self.model
+        listed = self.listed()
+        model = self.model
         names = model.live.keys() | model.unfinished.keys()
         require(listed.keys() == names, f"the cluster lists {sorted(listed)}, but {sorted(names)} were stored")
         for check in CLUSTER_CHECKS:

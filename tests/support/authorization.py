@@ -46,7 +46,10 @@ COLUMNS = {
 
 PATHS = {"{owner}": "acme", "{repo}": "web", "{slug}": "busy", "{transaction_id}": "tx-9", "{hook}": "ci"}
 PATHS |= {"{member}": ME, "{pack}": "pack-0", "{region}": "eu"}
-OK, NO, HIDDEN, ACCOUNT = 0, 403, 404, 401
+OK = 0
+NO = 403
+HIDDEN = 404
+ACCOUNT = 401
 
 
 def expected(line: str) -> dict[str, int]:
@@ -178,7 +181,8 @@ async def three_repositories() -> FakeService:
 
 
 def app_of(service: FakeService, folder: Path) -> FastAPI:
-    config, anything = make_config(folder), Anything()
+    config = make_config(folder)
+    anything = Anything()
     return create_app(
         service,
         config,

@@ -25,7 +25,9 @@ class Uneven(Conditions):
 
     def __init__(self, hop_s: float, seed: int, sync_s: float = 0.0) -> None:
         self.sync_s = sync_s
-        self.hop_s, self.random, self.sent = hop_s, random.Random(seed), Counter[str]()
+        self.hop_s = hop_s
+        self.random = random.Random(seed)
+        self.sent = Counter[str]()
         self.direct_s = self.network_s = hop_s
         self._arrives_at: dict[tuple[NodeId, NodeId], float] = {}
 

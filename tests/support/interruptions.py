@@ -51,7 +51,8 @@ def killed_before(step, command, *, files=True, processes=True):
 
 @contextmanager
 def _dying(step, files, processes):
-    taken, thread = itertools.count(), threading.current_thread()
+    taken = itertools.count()
+    thread = threading.current_thread()
 
     def guarded(call, counts=lambda *_: True):
         def run(*arguments, **options):

@@ -17,7 +17,8 @@ WORKERS = 4
 
 def shares(items, seconds):
     """Returns the tests in shares. Neighbors stay together, because they often use the same cluster."""
-    found, room_s = [], 0
+    found = []
+    room_s = 0
     for item in sorted(items, key=lambda item: item.nodeid):
         duration_s = seconds.get(function_of(item.nodeid), UNMEASURED_S)
         if duration_s > SHARE_S:

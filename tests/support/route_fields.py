@@ -29,7 +29,8 @@ def sharing_route_fields() -> Iterator[None]:
 
 
 def _building_on_first_use(route_class: type) -> AbstractContextManager[object]:
-    build, lock = route_class.__init__, threading.RLock()
+    build = route_class.__init__
+    lock = threading.RLock()
 
     def defer(route: Any, path: str, endpoint: Callable[..., Any], **options: Any) -> None:
         route.path, route.name = path, ""  # ``include_router`` reads only these

@@ -82,7 +82,8 @@ def push(
     body = push_body(commands, pack, capabilities)
     headers = {"Content-Type": PUSH_TYPE, "Accept": "application/x-git-receive-pack-result"}
     if compressed:
-        body, headers["Content-Encoding"] = gzip.compress(body), "gzip"
+        body = gzip.compress(body)
+        headers["Content-Encoding"] = "gzip"
     answer = call(base_url, "POST", f"/{name}.git/git-receive-pack", body, headers)
     assert answer.status == 200, answer
     return report_of(answer.data)

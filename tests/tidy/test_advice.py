@@ -28,7 +28,8 @@ def test_advice_names_only_commands_that_exist():
 
 
 COMMAND = re.compile(r"""(?:^|[`'(]|[:;,] |(?:run|with|or|see|See) )gitquorum ((?:[^\s;,.()'`]|\.\w| (?!gitquorum))+)""")
-DOCSTRING, STRING = re.compile(r'""".*?"""', re.DOTALL), re.compile(r'"([^"\n]*)"')
+DOCSTRING = re.compile(r'""".*?"""', re.DOTALL)
+STRING = re.compile(r'"([^"\n]*)"')
 PROSE = ["does", "has", "is", "offers", "supports", "needs", "and", "or", "cannot", "can", "webhook", "node", "nodes"]
 """The words that follow the product's name in a sentence."""
 FOR_ANYONE = ("node/access", "node/service/admin", "node/service/write", "node/service/repositories", "api/git", "api/github")
@@ -54,11 +55,14 @@ def messages():
 
 @pytest.mark.slow
 def test_messages_name_only_commands_and_options_that_exist():
-    root, checked, wrong = get_command(app), 0, []
+    root = get_command(app)
+    checked = 0
+    wrong = []
     load = cache(lambda group, name: group.get_command(None, name))
     for file, text in messages():
         for call in COMMAND.findall(re.sub(r"\{[^{}]*\}", "VALUE", text)):
-            command, words = root, call.split()
+            command = root
+            words = call.split()
             while words and hasattr(command, "list_commands") and words[0] in command.commands:
                 command = load(command, words.pop(0))
             if hasattr(command, "list_commands"):

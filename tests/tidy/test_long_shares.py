@@ -15,7 +15,8 @@ class Item:
 
 
 def test_successive_commits_run_every_long_test_once_and_all_other_tests_every_time():
-    long, quick = [Item(f"test_a.py::test_a[{number:02}]") for number in range(14)], Item("test_b.py::test_b", ())
+    long = [Item(f"test_a.py::test_a[{number:02}]") for number in range(14)]
+    quick = Item("test_b.py::test_b", ())
     runs = [[quick, *reversed(long)] for _ in range(4)]
     printed = [long_shares.keep_share(items, f"{number:040x}") for number, items in enumerate(runs, 16)]
     assert all(quick in items for items in runs)

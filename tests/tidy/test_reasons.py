@@ -59,7 +59,9 @@ def strings(node, constants):
 
 def decisions(sources):
     """Yields the file and line of each test that searches a message, or that compares anything with a sentence."""
-    nodes, codes, own = [], set(), {}
+    nodes = []
+    codes = set()
+    own = {}
     for name, source in sources.items():  # keeping the trees of all files would double the time
         tree = ast.parse(source)
         assignments = (each for each in tree.body if isinstance(each, ast.Assign))
@@ -76,11 +78,13 @@ def decisions(sources):
     for name, node in nodes:
         match node:
             case ast.Compare(left, [ast.In() | ast.NotIn() | ast.Eq() | ast.NotEq() as test], [right]):
-                operands, searched = [left, right], [right] if isinstance(test, ast.In | ast.NotIn) else []
+                operands = [left, right]
+                searched = [right] if isinstance(test, ast.In | ast.NotIn) else []
             case ast.Call(ast.Attribute(text), arguments):
                 operands = searched = [text, *arguments]
             case ast.Match(subject, cases):
-                operands, searched = [subject, *(case.pattern for case in cases)], []
+                operands = [subject, *(case.pattern for case in cases)]
+                searched = []
             case _:
                 continue
         texts = {text for each in operands for text in strings(each, ChainMap(own[name], shared))} - codes

@@ -28,7 +28,9 @@ def cited(*folders: str) -> dict[str, str]:
 
 
 def test_production_code_and_tests_each_cite_exactly_the_defined_rules() -> None:
-    rules, code, tests = defined(), cited("node", "api"), cited("tests")
+    rules = defined()
+    code = cited("node", "api")
+    tests = cited("tests")
     assert {rule: where for rule, where in (code | cited("broker") | tests).items() if rule not in rules} == {}
     assert rules - code.keys() == set()
     assert rules - tests.keys() == set()

@@ -16,7 +16,8 @@ from tools.installer.output import InstallError, run, say
 from tools.installer.releases import Release, Releases, sync
 
 PACKAGES = ("node", "broker", "api")
-RUNTIME_LOCK, BUILD_LOCK = "requirements-runtime.lock", "requirements-build.lock"
+RUNTIME_LOCK = "requirements-runtime.lock"
+BUILD_LOCK = "requirements-build.lock"
 STEP_TIMEOUT_S = 1800.0
 HIDDEN_FOLDERS = ("/root", "/home", "/run/user", "/tmp")
 """The unit's ``ProtectHome`` and ``PrivateTmp`` hide these from the node."""
@@ -26,7 +27,8 @@ _REDIRECTS = ("PYTHON", "PIP_TARGET", "PIP_PREFIX", "PIP_ROOT", "PIP_USER", "HAT
 
 def build(checkout: Path, releases: Releases, lock: int) -> Release:
     """Returns the checkout's release, and builds it unless it is complete."""
-    python, sources = _python(), read_sources(checkout)
+    python = _python()
+    sources = read_sources(checkout)
     version = runpy.run_path(str(checkout / "node/__init__.py"))["__version__"]
     release = releases.named(f"{version}-{digest(sources, python)}")
     if release.marker.exists():
@@ -74,7 +76,9 @@ def _python() -> Path:
 
 def _fill(release: Release, python: Path, sources: Mapping[str, bytes], lock: int) -> None:
     work = release.folder / "build"
-    source, backend, wheels = work / "source", work / "backend", work / "wheels"
+    source = work / "source"
+    backend = work / "backend"
+    wheels = work / "wheels"
     for name, content in sources.items():
         (source / name).parent.mkdir(parents=True, exist_ok=True)
         (source / name).write_bytes(content)

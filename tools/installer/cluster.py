@@ -114,7 +114,8 @@ def await_current(
             reason = _why_not_current(status, me, targets) or _why_behind_elsewhere(status, me, ready_s > unreported_s)
             down = status.others_down(me) if status.health(me).get("ready") and not status.is_ready(me) else ""
         except InstallError as error:
-            reason, down = str(error), ""
+            reason = str(error)
+            down = ""
         if has_exited():
             raise InstallError(f"{me} exited")
         if not reason:
@@ -156,5 +157,6 @@ def _has_caught_up(repository: Mapping[str, Any], me: str, targets: dict[str, in
     if me not in replicas:
         return bool(replicas)  # the list is empty if no node has answered
     target = targets.setdefault(repository["repo_id"], max(each.get("version") or 0 for each in replicas.values()))
-    state, version = replicas[me]["state"], replicas[me].get("version") or 0
+    state = replicas[me]["state"]
+    version = replicas[me].get("version") or 0
     return state in ("current", "in doubt") or (state == "lagging" and version >= target)

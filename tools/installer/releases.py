@@ -64,7 +64,8 @@ class Releases:
         self.launcher = self.home / "bin/gitquorum"
         self.command = root / "usr/local/bin/gitquorum"
         self.unconfirmed = self.home / "unconfirmed"
-        self._folder, self._previous = self.home / "releases", self.home / "previous"
+        self._folder = self.home / "releases"
+        self._previous = self.home / "previous"
 
     def named(self, name: str) -> Release:
         return Release(self._folder / name)

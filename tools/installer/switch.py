@@ -73,7 +73,8 @@ class Switch:
         probe = [str(self.target.python), "-Ic", PROBE.read_text(), str(service.config)]
         refusal = f"nothing was changed, because {self.target} cannot run this node"
         found = json.loads(service.run(refusal, probe, service.environment))
-        me, supported = found["node_id"], found["supported_level"]
+        me = found["node_id"]
+        supported = found["supported_level"]
         try:
             status = Status.read(self.target, service)
         except InstallError as error:

@@ -32,7 +32,11 @@ from api.server.middleware import noted
 from node.protocol.model.ids import RepoId
 from node.workers.objects.shapes import Json
 
-BODY_BYTES_MAX, TOKENS_MAX, DEPTH_MAX, COST_MAX, ERRORS_MAX = 32 * 1024, 1000, 12, 10_000, 10
+BODY_BYTES_MAX = 32 * 1024
+TOKENS_MAX = 1000
+DEPTH_MAX = 12
+COST_MAX = 10_000
+ERRORS_MAX = 10
 SCHEMA = build_schema(Path(__file__).with_name("schema.graphql").read_text())
 
 _LISTS = dict.fromkeys(("repositories", "releases", "search", "members", "types", "fields"), PAGE_MAX)
@@ -66,7 +70,8 @@ async def run(req: ApiRequest) -> Json:
 
 def _checked(text: str) -> DocumentNode:
     """Raises ``GraphQLError`` for a query that is invalid or exceeds a limit. Validation is last, because it costs most."""
-    document, cost = parse(text, max_tokens=TOKENS_MAX), 0
+    document = parse(text, max_tokens=TOKENS_MAX)
+    cost = 0
     fragments = {each.name.value: each for each in document.definitions if isinstance(each, FragmentDefinitionNode)}
 
     def measure(selections: SelectionSetNode | None, depth: int, times: int) -> None:
@@ -99,7 +104,8 @@ def _resolve(source: Json, info: "GraphQLResolveInfo[None]", **arguments: Any) -
 
 def _shown(req: ApiRequest, error: GraphQLError) -> Json:
     """Formats an error. A failure of the node is logged as in REST, and its details are withheld from the client."""
-    cause, shown = error.original_error, dict(error.formatted)
+    cause = error.original_error
+    shown = dict(error.formatted)
     if cause is None or isinstance(cause, GraphQLError) or not error.path:
         return shown
     if not isinstance(cause, RestFailed):

@@ -56,7 +56,9 @@ class Query:
     """The state of one GraphQL request: its remaining budget, and the REST responses that it has read."""
 
     def __init__(self, req: ApiRequest) -> None:
-        self._req, self._calls, self._bytes = req, 0, 0
+        self._req = req
+        self._calls = 0
+        self._bytes = 0
         self._ends_at = asyncio.get_running_loop().time() + TIMEOUT_S
         self._turns = asyncio.Semaphore(CALLS_AT_ONCE)
         self._reads: dict[str, asyncio.Task[Any]] = {}
@@ -78,7 +80,8 @@ class Query:
         await asyncio.gather(*self._reads.values(), return_exceptions=True)
 
     def spend(self, calls: int, size_bytes: int = 0) -> None:
-        self._calls, self._bytes = self._calls + calls, self._bytes + size_bytes
+        self._calls = self._calls + calls
+        self._bytes = self._bytes + size_bytes
         if self._calls > CALLS_MAX or self._bytes > BYTES_MAX:
             raise problem("invalid-request", f"The query needs more than {CALLS_MAX} lookups or {BYTES_MAX} bytes. Split it.")
 
@@ -115,7 +118,8 @@ class Query:
                 raise problem("invalid-request", "Cannot filter repositories by whether they are forks: omit isFork.")
             return self._list(login.lower(), [f"privacy:{privacy.lower()}"] if privacy else [], first, after)
 
-        shown, fields = owner_of(self._req, login), {"repositories": repositories, "team": partial(self._team, login)}
+        shown = owner_of(self._req, login)
+        fields = {"repositories": repositories, "team": partial(self._team, login)}
         return _renamed(shown, "__typename:type id:node_id login:login name:name url:html_url") | fields
 
     async def _team(self, organization: str, slug: str) -> Json | None:
@@ -165,7 +169,8 @@ class Query:
         return self._repository(shown)
 
     async def _create(self, input: Json) -> Json:
-        path, owner = "/user/repos", input.get("ownerId") or ""
+        path = "/user/repos"
+        owner = input.get("ownerId") or ""
         if owner.startswith("O_"):
             path = f"/orgs/{check_owner(owner[2:])}/repos"
         elif owner and owner != f"U_{number_of(self._req.login)}":
@@ -181,7 +186,8 @@ class Query:
         return {"repository": self._repository(await self._rest("PATCH", f"/repos/{name}", {"archived": True}))}
 
     def _repository(self, shown: Json, *, listed: bool = False) -> Json:
-        path, may = f"/repos/{shown['full_name']}", shown["permissions"]
+        path = f"/repos/{shown['full_name']}"
+        may = shown["permissions"]
 
         async def detail(name: str) -> Any:
             if listed:  # a repository that has lost its majority must not break the whole list

@@ -15,7 +15,8 @@ COUNTED_MAX = 300
 
 async def page_of(req: ApiRequest, listed: Callable[[str], Iterator[tuple[str, Item]]]) -> list[Item]:
     """Returns the requested page, and sets the ``Link`` header. ``listed`` yields the names after a name, with their items."""
-    paging, after = req.paging(), req.query("after") or ""
+    paging = req.paging()
+    after = req.query("after") or ""
     skipped = 0 if after else paging.window.start
     most = skipped + paging.size + COUNTED_MAX
     found = await asyncio.to_thread(lambda: list(islice(listed(after), most + 1)))

@@ -14,7 +14,9 @@ from node.workers.objects.shapes import Json
 async def index(req: ApiRequest) -> list[Json]:
     affiliation = req.choice("affiliation", "all", "direct", "outside")
     least = PERMISSIONS[req.choice("permission", *PERMISSIONS)]
-    access, owner, grants = req.access_state, req.name.owner_id, req.settings(req.register).grants
+    access = req.access_state
+    owner = req.name.owner_id
+    grants = req.settings(req.register).grants
 
     def is_wanted(each: Holder) -> bool:
         is_inside = affiliation == "outside" and (each.who == owner or access.role_among(access.members(owner), each.who))

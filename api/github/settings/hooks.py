@@ -41,7 +41,8 @@ async def show(req: ApiRequest) -> Json:
 
 
 async def create(req: ApiRequest) -> Json:
-    fields, name = {"content_type": "form"} | _fields(req), f"github-{secrets.token_hex(5)}"
+    fields = {"content_type": "form"} | _fields(req)
+    name = f"github-{secrets.token_hex(5)}"
     if not (url := fields.pop("url", "")):
         raise fixed.invalid("Invalid request: config.url is required.")
     if any(_url(req, *each) == url for each in _visible(req)):

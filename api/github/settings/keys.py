@@ -44,7 +44,8 @@ async def create(req: ApiRequest) -> Json:
         raise fixed.invalid(f"Invalid key: {error}.") from error
     if asked.title and not asked.title.isprintable():
         raise fixed.invalid("Invalid title: must contain only printable characters.")
-    settings, comment = req.settings(req.register), " ".join(asked.key.split()[2:])
+    settings = req.settings(req.register)
+    comment = " ".join(asked.key.split()[2:])
     stem = re.sub(r"[^A-Za-z0-9._-]+", "-", asked.title or comment).lstrip("._-")[:60] or "key"
     name = next(each for number in count(1) if not _is_used(settings, each := stem if number == 1 else f"{stem}-{number}"))
     key = Key(line, "read" if asked.read_only else "write", title="" if asked.title == name else asked.title or "")

@@ -18,7 +18,8 @@ class _Settings(Struct):
 
 
 async def update(req: ApiRequest) -> Json:
-    asked, group = fixed.decode(req, _Settings, {}), owner_in_path(req)
+    asked = fixed.decode(req, _Settings, {})
+    group = owner_in_path(req)
     await req.service.access.require(req.by, Right.ADMIN, group)
     if not isinstance(req.access_state.records.get(group), Group):
         raise records.not_found("Not Found: the organization is not a group. A cluster admin can run gitquorum group add.")
@@ -33,7 +34,8 @@ class _Rename(Struct):
 
 async def rename(kind: type[User | Group], req: ApiRequest) -> Response:
     """An admin route of GitHub Enterprise Server. Its clients expect the status 202, although the rename is complete."""
-    old, new = check_owner(req.parts["owner"].lower()), check_owner(fixed.decode(req, _Rename, {}).login.lower())
+    old = check_owner(req.parts["owner"].lower())
+    new = check_owner(fixed.decode(req, _Rename, {}).login.lower())
     if not isinstance(req.access_state.record(req.access_state.present_owner(old)), kind):
         raise records.not_found()
     if not (await req.service.owners.rename(old, new, by=req.by)).finished:

@@ -74,7 +74,8 @@ async def update(req: ApiRequest) -> Json:
         raise fixed.invalid(f"Cannot allow force pushes: {other} forbids them. See gitquorum repo protect.")
     exempt = () if asked.enforce_admins else ("admin",)
     pushers = ["write"] if asked.restrictions is None else await _listed(req, asked.restrictions)
-    push, force = [] if asked.lock_branch else pushers, ["write"] if asked.allow_force_pushes else []
+    push = [] if asked.lock_branch else pushers
+    force = ["write"] if asked.allow_force_pushes else []
     fields: Json = {"push": (*push, *(() if push == ["write"] else exempt)), "force": (*force, *exempt), **_UNCHECKED}
     if checks := asked.required_status_checks:
         fields |= {"statuses": status_checks.contexts_of(checks), "strict": bool(checks.strict), "bypass": exempt}
@@ -85,7 +86,8 @@ async def update(req: ApiRequest) -> Json:
 
 
 async def update_checks(req: ApiRequest) -> object:
-    asked, rule = req.decode_body(StatusChecks), _checking_rule(req)
+    asked = req.decode_body(StatusChecks)
+    rule = _checking_rule(req)
     contexts = rule.statuses if asked.contexts is None and asked.checks is None else status_checks.contexts_of(asked)
     fields = {"statuses": contexts or (), "strict": rule.strict if asked.strict is None else asked.strict}
     return _shown(req, await _change(req, rule, fields))["required_status_checks"]
@@ -97,7 +99,8 @@ async def delete_checks(req: ApiRequest) -> None:
 
 async def contexts(req: ApiRequest) -> Response:
     """Lists, adds, replaces or removes required contexts, depending on the method. Returns those that are then required."""
-    rule, method = _checking_rule(req), req.request.method
+    rule = _checking_rule(req)
+    method = req.request.method
     required = list(rule.statuses or ())
     if method != "GET":
         asked = req.decode_body(_Contexts | list[str])  # type: ignore[arg-type]
@@ -137,7 +140,8 @@ async def delete(req: ApiRequest) -> None:
 
 async def part(name: str, req: ApiRequest) -> object:
     """Returns one section of a protection rule. This route exists because the full rule contains a link to each section."""
-    shown, kind = _shown(req, _rule(req)).get(name), req.parts.get("kind")
+    shown = _shown(req, _rule(req)).get(name)
+    kind = req.parts.get("kind")
     if shown is None or kind not in (None, "users", "teams", "apps"):
         raise records.not_found("Not Found" if shown else "Push restrictions not enabled")
     return shown[kind] if kind else shown
@@ -176,7 +180,8 @@ def _forbids_force(req: ApiRequest) -> str:
 def _shown(req: ApiRequest, rule: Protection) -> Json:
     url = f"{req.api_url}/branches/{escaped(req.parts['ref'])}/protection"
     names = sorted(set(map(req.access_state.present_owner, rule.push)).difference(ROLES))
-    restricted, forced = _WRITERS.isdisjoint(rule.push), not _WRITERS.isdisjoint(rule.force) and not _forbids_force(req)
+    restricted = _WRITERS.isdisjoint(rule.push)
+    forced = not _WRITERS.isdisjoint(rule.force) and not _forbids_force(req)
     flags = {**_FIXED, "allow_force_pushes": forced, "allow_deletions": forced}
     flags |= {"lock_branch": restricted and not names, "block_creations": restricted}
     shown: Json = {"url": url, **{name: {"enabled": enabled} for name, enabled in flags.items()}}

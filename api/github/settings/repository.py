@@ -21,7 +21,8 @@ class _Topics(Struct):
 
 async def update(req: ApiRequest) -> Response:
     """Validates the whole request, then writes the name, the default branch and the other settings in three separate steps."""
-    asked, settings = fixed.repository_settings(req), req.settings(req.register)
+    asked = fixed.repository_settings(req)
+    settings = req.settings(req.register)
     visibility = _visibility(asked, settings.visibility)
     head = branch_ref(asked.default_branch) or req.register.head
     if head != req.register.head and head not in req.register.refs:

@@ -58,7 +58,8 @@ class _Membership(Struct):
 
 async def index(req: ApiRequest) -> list[Json]:
     """Lists the teams that the caller administers. For a cluster admin, this reads all groups."""
-    organization, access = await _organization(req), req.access_state
+    organization = await _organization(req)
+    access = req.access_state
     names = access.names(Term.KIND, "group") if req.may(Right.ADMIN, CLUSTER) else access.groups_of(req.who.holder)
 
     def administered() -> list[Team]:
@@ -84,7 +85,8 @@ async def create(req: ApiRequest) -> Json:
 
 
 async def update(req: ApiRequest) -> Json:
-    asked, team = fixed.decode(req, _Settings, _FIXED), await _named(req)
+    asked = fixed.decode(req, _Settings, _FIXED)
+    team = await _named(req)
     stored = _created_here(team)
     return await _save(req, team, stored.name if asked.name is None else asked.name, asked.description, {})
 
@@ -95,7 +97,8 @@ async def delete(req: ApiRequest) -> None:
 
 
 async def members(req: ApiRequest) -> list[Json]:
-    wanted, team = req.choice("role", "all", "member", "maintainer"), await _named(req)
+    wanted = req.choice("role", "all", "member", "maintainer")
+    team = await _named(req)
     access = req.access_state
 
     def listed(after: str) -> Iterator[tuple[str, str]]:
@@ -106,7 +109,8 @@ async def members(req: ApiRequest) -> list[Json]:
 
 
 async def member(req: ApiRequest) -> Json:
-    team, account = await _named(req), records.account_in_path(req)
+    team = await _named(req)
+    account = records.account_in_path(req)
     if (role := req.access_state.role_among(team.record.members, account)) is None:
         raise records.not_found()
     return _membership(req, team, account, role)
@@ -114,7 +118,9 @@ async def member(req: ApiRequest) -> Json:
 
 async def set_member(req: ApiRequest) -> Json:
     """Adds a team member. ``maintainer`` maps to ``admin`` and ``member`` to ``read``, but an existing ``write`` is kept."""
-    asked, team, account = fixed.decode(req, _Membership, {}), await _named(req), records.account_in_path(req)
+    asked = fixed.decode(req, _Membership, {})
+    team = await _named(req)
+    account = records.account_in_path(req)
 
     def patch_of(group: Record | None) -> Json:
         writes = isinstance(group, Group) and req.access_state.role_among(group.members, account) == "write"
@@ -129,7 +135,8 @@ async def remove_member(req: ApiRequest) -> None:
 
 
 async def of_repository(req: ApiRequest) -> list[Json]:
-    access, grants = req.access_state, req.settings(req.register).grants
+    access = req.access_state
+    grants = req.settings(req.register).grants
     names = await by_name.page_of(req, lambda after: ((name, name) for name in granted_groups(access, grants, after)))
     return [shown(req, team, grants[name]) for name in names for team in granted(req, [access.present_owner(name)])]
 
@@ -165,7 +172,8 @@ def granted(req: ApiRequest, names: list[str]) -> list[Team]:
 
 async def groups_of(req: ApiRequest, slugs: list[str]) -> list[str]:
     """Returns the group name for each team slug. The slugs are looked up in the organization that owns the repository."""
-    access, organization = req.access_state, req.name.owner_id
+    access = req.access_state
+    organization = req.name.owner_id
     teams = await asyncio.to_thread(lambda: [_by_slug(access, organization, slug.lower()) for slug in slugs])
     if None in teams:
         raise fixed.invalid(f"Invalid teams: each entry must be the slug of a team in {req.name.owner}.")
@@ -174,7 +182,8 @@ async def groups_of(req: ApiRequest, slugs: list[str]) -> list[str]:
 
 def shown(req: ApiRequest, team: Team, role: Role | None = None) -> Json:
     """Describes a team. Like the rest of the group's record, the description is visible only to the group's admins."""
-    url, stored = _url(req, team), team.record.team
+    url = _url(req, team)
+    stored = team.record.team
     grant = {"permission": records.PERMISSIONS[role], "permissions": role_of(RIGHTS[role])["permissions"]} if role else {}
     return {
         **_FIXED,
@@ -224,7 +233,8 @@ async def _save(req: ApiRequest, team: Team, name: str, about: str | UnsetType |
 
 async def _named(req: ApiRequest, *, for_grant: bool = False) -> Team:
     """Returns the team in the URL. ``for_grant`` also finds hidden teams, because a repository's admin may give them roles."""
-    organization, access = await _organization(req), req.access_state
+    organization = await _organization(req)
+    access = req.access_state
 
     def find() -> Team | None:
         if "team" in req.parts:
@@ -312,7 +322,8 @@ def _count(access: AccessState, team: Team) -> int:
 
 async def _roles(req: ApiRequest, team: Team) -> dict[RepoId, Role]:
     """Returns the roles that have been granted to the team, sorted by repository name."""
-    access, group = req.access_state, team.group
+    access = req.access_state
+    group = team.group
 
     def roles() -> dict[RepoId, Role]:
         names = sorted({name for each in access.names_of(group) for name in access.names(Term.GRANTEE, each)})

@@ -45,7 +45,8 @@ class DrillRoutes:
         return self._state()
 
     async def _check_token(self, request: Request) -> None:
-        wanted, given = self._config.drill_token, request.headers.get("X-Gitquorum-Drill", "")
+        wanted = self._config.drill_token
+        given = request.headers.get("X-Gitquorum-Drill", "")
         if wanted and not hmac.compare_digest(given.encode(), wanted.encode()):
             raise problem("no-such-path")
 

@@ -54,7 +54,8 @@ class HealthRoutes:
 
     async def health(self, request: Request) -> Response:
         """This node's view of itself, its peers and its broker."""
-        state, sample = self._service.status.state(), self._sampler.last
+        state = self._service.status.state()
+        sample = self._sampler.last
         time = TimeBounds(earliest=time_text(state.time.earliest), latest=time_text(state.time.latest)) if state.time else None
         pulse = Pulse(
             status=status_of(state),
@@ -137,29 +138,39 @@ class HealthRoutes:
 
     async def readyz(self, request: Request, role: Role = "read") -> Response:
         """Check that this node serves reads. With ``role=write``, also check that a write quorum is reachable."""
-        state, access = self._service.status.state(), self._service.access
+        state = self._service.status.state()
+        access = self._service.access
         code: dict[str, Any] = {}
         if state.stopping:
-            kind, reason = "not-ready", "the node is stopping"
+            kind = "not-ready"
+            reason = "the node is stopping"
         elif state.being_removed:
-            kind, reason = "not-ready", "the node is being removed"
+            kind = "not-ready"
+            reason = "the node is being removed"
         elif state.ready and role == "write" and state.degraded is Cause.DISK_FULL and not state.cannot_forward:
-            kind, reason, code = "not-ready", "disk full, so the node forwards writes", {"code": Reason.DISK_FULL.value}
+            kind = "not-ready"
+            reason = "disk full, so the node forwards writes"
+            code = {"code": Reason.DISK_FULL.value}
         elif not state.ready or (role == "write" and not state.write_ready):
-            kind, reason = "not-ready", "no write quorum is reachable" if state.ready else "the node is starting"
+            kind = "not-ready"
+            reason = "no write quorum is reachable" if state.ready else "the node is starting"
         elif state.unrestored:
-            kind, reason = "not-ready", "the node is restoring its repositories"
+            kind = "not-ready"
+            reason = "the node is restoring its repositories"
         elif state.cannot_forward:
-            kind, reason = "not-ready", "the node is degraded, and cannot forward all requests"
+            kind = "not-ready"
+            reason = "the node is degraded, and cannot forward all requests"
         elif state.uncounted_by:
-            kind, reason = "not-ready", "the node's peers do not count it in their quorums yet"
+            kind = "not-ready"
+            reason = "the node's peers do not count it in their quorums yet"
         elif access.known or await access.probe():
             # Scripts poll for writes. The commands and the image's health check name themselves, and route no clients.
             if role == "read" and not request.headers.get("user-agent", "").startswith("gitquorum"):
                 self._service.status.on_probe_passed()
             return answer(Ready(status="ready", role=role))
         else:
-            kind, reason = "access-unknown", "this node cannot confirm access rights with its peers"
+            kind = "access-unknown"
+            reason = "this node cannot confirm access rights with its peers"
         if state.problem and await sees_all(access, by(request)):  # admins only, as the text may name a private repository
             reason = state.problem
         raise problem(kind, f"{reason[:1].upper()}{reason[1:]}. Try again, or ask another node.", role=role, **code)

@@ -111,7 +111,8 @@ class NodeRoutes:
         models: dict[int, type],
         body: type | None = None,
     ) -> None:
-        slugs, schema = [*COMMON_PROBLEMS], None
+        slugs = [*COMMON_PROBLEMS]
+        schema = None
         if method != "GET":
             slugs += ["node-absent", "node-change-refused", "bad-name", "read-unavailable"]
         if body is UpdateNode:
@@ -145,7 +146,8 @@ class NodeRoutes:
     async def replace(self, request: Request, node: NodeName) -> Response:
         """Create an invitation for a machine that takes over the name and address of a lost node. Redeeming it retires that
         node's key. It is valid only at this node, until that restarts or creates another for the same name."""
-        body, actor = await self._body(request, ReplaceNode), request.state.who.name
+        body = await self._body(request, ReplaceNode)
+        actor = request.state.who.name
         with _refusals():
             name, *sources = map(check_node_id, (node, *body.accept_loss_from))
             text, expires_at_s = await self._service.nodes.invite_replacement(actor, name, sources)

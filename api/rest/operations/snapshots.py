@@ -109,16 +109,19 @@ class SnapshotRoutes:
 
 
 async def _pages(snapshot: Snapshot) -> AsyncIterator[bytes]:
-    number, more = 0, True
+    number = 0
+    more = True
     while more:
         page = await asyncio.to_thread(snapshot.page, number)
         yield msgspec.json.encode(page) + b"\n"
-        number, more = number + 1, page.more
+        number = number + 1
+        more = page.more
 
 
 async def _object_ids(refs: RefTable) -> AsyncIterator[bytes]:
     """Streams the refs as one JSON object. Each line contains a page of refs, so neither side has to buffer a long list."""
-    rest, separator = iter(refs.items()), b""
+    rest = iter(refs.items())
+    separator = b""
     yield b"{"
     while page := await asyncio.to_thread(lambda: {ref: value.oid for ref, value in islice(rest, REFS_PER_PAGE)}):
         yield separator + msgspec.json.encode(page)[1:-1] + b"\n"

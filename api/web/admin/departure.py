@@ -28,7 +28,8 @@ async def disable(req: PageRequest, fields: Fields) -> None:
 async def remove(req: PageRequest, fields: Fields) -> Response:
     """The removal is permanent, so the user must enter the token again. The account may create something until it is removed,
     so that is settled afterwards, unless the viewer has just lost the right to do so."""
-    departure, listing = await _confirmed(req, fields, "The name can never be used again."), req.here.rpartition("/")[0]
+    departure = await _confirmed(req, fields, "The name can never be used again.")
+    listing = req.here.rpartition("/")[0]
     await _settle(req, departure)
     await forms.edit(req, None)
     try:
@@ -43,7 +44,9 @@ async def remove(req: PageRequest, fields: Fields) -> Response:
 async def _confirmed(req: PageRequest, fields: Fields, message: str) -> Departure:
     """Returns what the user has confirmed. A handover widens access, so it needs the token again. If the user has chosen
     another successor than the page was made for, it is shown again with what that account would gain."""
-    name, action, successor = req.parts["name"], fields["do"], fields.get("successor", "").strip().lower()
+    name = req.parts["name"]
+    action = fields["do"]
+    successor = fields.get("successor", "").strip().lower()
     departure = Departure(name, action == "remove", "revoke" in fields, successor and check_owner(successor))
     effects: list[Effect] = []
     changes: dict[str, None] = {}
@@ -51,7 +54,8 @@ async def _confirmed(req: PageRequest, fields: Fields, message: str) -> Departur
     for _ in range(PAGES_MAX):
         if cursor is not None and len(effects) < SHOWN_MAX:
             page = await req.service.departures.page(req.by, departure, cursor, SHOWN_MAX - len(effects))
-            effects, cursor = effects + page.effects, page.next
+            effects = effects + page.effects
+            cursor = page.next
             changes |= dict.fromkeys(sentence_of(each) for each in page.changes if each.record != name)
     if successor and fields.get("previewed", successor) != successor:
         fields = {field: value for field, value in fields.items() if field != "sure"}
@@ -64,7 +68,8 @@ async def _confirmed(req: PageRequest, fields: Fields, message: str) -> Departur
         "rest": cursor and f"{_command(req, departure)} --dry-run",
         "asked": ("revoke", "successor", "previewed"),
     }
-    title, opens = f"{action.title()} {name}", departure.removing or bool(successor)
+    title = f"{action.title()} {name}"
+    opens = departure.removing or bool(successor)
     forms.confirm(req, fields, title, message, opens=opens, template="departure.html", details=details)
     return departure
 

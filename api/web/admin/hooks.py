@@ -48,10 +48,12 @@ async def adopt(req: PageRequest, fields: Fields) -> None:
 
 async def _add(req: PageRequest, fields: Fields) -> Page:
     """Adds a hook. The response shows the hook's secret, which is never shown again."""
-    name, repos = fields.get("name", "").strip(), fields.get("repos", "").lower().replace(",", " ").split()
+    name = fields.get("name", "").strip()
+    repos = fields.get("repos", "").lower().replace(",", " ").split()
     if fields.get("format") not in FORMATS:
         raise NotDone("Not done: choose a format.")
-    url, refs = fields.get("url", "").strip(), tuple(map(full_pattern, fields.get("refs", "").split()))
+    url = fields.get("url", "").strip()
+    refs = tuple(map(full_pattern, fields.get("refs", "").split()))
     forms.check_token(req, fields)
     try:
         made = await req.service.hooks.add(req.by, name, url, repos, FORMATS[fields["format"]], refs=refs)

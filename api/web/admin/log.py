@@ -67,11 +67,14 @@ async def show(req: PageRequest) -> Page:
     fields = {name: req.query(name).strip()[:FIELD_LENGTH_MAX] for name in FIELDS}
     req.old = not await req.service.access.try_refresh()
     try:
-        wanted, problem = Filter.of(req.service, fields), ""
+        wanted = Filter.of(req.service, fields)
+        problem = ""
     except ValueError:
-        wanted, problem = None, "Write each day as YYYY-MM-DD, such as 2026-03-17."
+        wanted = None
+        problem = "Write each day as YYYY-MM-DD, such as 2026-03-17."
     if wanted and wanted.from_ms is not None and wanted.before_ms is not None and wanted.from_ms >= wanted.before_ms:
-        wanted, problem = None, "The first day is after the last day."
+        wanted = None
+        problem = "The first day is after the last day."
     entries, older = await _search(req, wanted) if wanted else ([], None)
     query = urlencode({name: value for name, value in fields.items() if value})
     values: dict[str, Any] = {
@@ -87,7 +90,8 @@ async def show(req: PageRequest) -> Page:
 
 async def _search(req: PageRequest, wanted: Filter) -> tuple[list[Entry], int | None]:
     """Returns one page of entries, and the version at which the next page continues. A version is never split."""
-    log, found = req.service.access_log, list[Entry]()
+    log = req.service.access_log
+    found = list[Entry]()
     try:
         register = await req.service.reads.read(ACCESS_REPOSITORY, Consistency.LOCAL)
     except RepositoryAbsent:
@@ -117,7 +121,8 @@ async def _search(req: PageRequest, wanted: Filter) -> tuple[list[Entry], int | 
 def _about(service: Service, name: str) -> Callable[[RecordChange], bool]:
     """Selects the changes to a record, under any of its names. An owner's name also selects its repositories, and a
     repository's name its own webhooks."""
-    access, (owner, slash, rest) = service.access.state, name.partition("/")
+    access = service.access.state
+    owner, slash, rest = name.partition("/")
     if not name:
         return lambda _: True
     owners = access.all_names(owner)

@@ -37,7 +37,9 @@ _FLAGS = {
 async def index(req: PageRequest, typed: SubmittedForm = UNSENT) -> Page:
     """Lists the accounts or groups that the viewer administers. The query parameter ``q`` filters them by name."""
     await req.service.access.try_refresh()
-    state, noun, wanted = req.service.access.state, req.parts["kind"], req.query("q").strip().lower()
+    state = req.service.access.state
+    noun = req.parts["kind"]
+    wanted = req.query("q").strip().lower()
     start = paging.start_of(req, "names")
     if req.is_admin:
         kind = "user" if noun == "account" else noun
@@ -45,7 +47,8 @@ async def index(req: PageRequest, typed: SubmittedForm = UNSENT) -> Page:
     else:
         names = chain(name for name in state.groups_of(req.who.holder) if name >= start and _manages(req, name))
     examined = await asyncio.to_thread(list, islice(names, EXAMINED_MAX + 1))
-    present, rest = state.present_owner(wanted), "".join(examined[EXAMINED_MAX:])
+    present = state.present_owner(wanted)
+    rest = "".join(examined[EXAMINED_MAX:])
     found = [name for name in examined[:EXAMINED_MAX] if wanted in name or name == present]
     rows = ((name, record) for name in found if isinstance(record := state.record(name), _KINDS[noun]))
     values: dict[str, Any] = {"names": paging.listed(req, "names", rows, rest), "count": None if start or rest else len(found)}
@@ -66,7 +69,9 @@ async def show(req: PageRequest) -> Page | Response:
 
 
 async def _page(req: PageRequest, typed: SubmittedForm = UNSENT) -> Page:
-    record, name, state = await _find(req), req.parts["name"], req.service.access.state
+    record = await _find(req)
+    name = req.parts["name"]
+    state = req.service.access.state
     if isinstance(record, User):
         groups = req.paged([(group, state.role_among(state.members(group), name)) for group in state.groups_of(name)])
         values: dict[str, Any] = {"user": record, "groups": groups, "MAY": account.MAY, "DAYS": account.DAYS}
@@ -104,7 +109,8 @@ def _manages(req: PageRequest, name: str) -> bool:
 
 
 async def _add(req: PageRequest, fields: Fields) -> Response:
-    name, kind = check_owner(fields.get("name", "").strip()), req.parts["kind"]
+    name = check_owner(fields.get("name", "").strip())
+    kind = req.parts["kind"]
     message = f"The {kind} will own every repository whose name begins with {name}/."
     forms.confirm(req, fields, f"Add the {kind} {name}", message, opens=True)
     if (outcome := await req.service.edits.edit(req.by, {name: {"kind": "user" if kind == "account" else kind}})) is None:
@@ -114,7 +120,9 @@ async def _add(req: PageRequest, fields: Fields) -> Response:
 
 
 async def _rename(req: PageRequest, fields: Fields) -> Response:
-    old, new, kind = OwnerId(req.parts["name"]), check_owner(fields.get("to", "").strip()), req.parts["kind"]
+    old = OwnerId(req.parts["name"])
+    new = check_owner(fields.get("to", "").strip())
+    kind = req.parts["kind"]
     if old == new:
         raise NotDone("Not done: enter another name.")
     message = f"Its repositories move to {new}/. Rights, credentials and old URLs keep working, and nobody else can take {old}."
@@ -126,7 +134,8 @@ async def _rename(req: PageRequest, fields: Fields) -> Response:
 
 
 async def _set_flag(req: PageRequest, fields: Fields) -> None:
-    name, (patch, title, message, opens) = req.parts["name"], _FLAGS[fields["do"]]
+    name = req.parts["name"]
+    patch, title, message, opens = _FLAGS[fields["do"]]
     if name == req.who.holder and not opens:
         message += " This is your own account, so you will lose access to this page."
     forms.confirm(req, fields, title.format(name), message, opens=opens)
@@ -134,7 +143,9 @@ async def _set_flag(req: PageRequest, fields: Fields) -> None:
 
 
 async def _link(req: PageRequest, fields: Fields) -> None:
-    name, issuer, subject = req.parts["name"], check_token_name(fields.get("issuer", "")), fields.get("subject", "").strip()
+    name = req.parts["name"]
+    issuer = check_token_name(fields.get("issuer", ""))
+    subject = fields.get("subject", "").strip()
     if not subject:
         raise NotDone("Not done: enter the subject.", at="subject")
     message = f"The person whose subject at {issuer} is {subject} can then sign in as {name}."
@@ -163,7 +174,8 @@ def _links(user: Record | None) -> links.Links:
 
 
 async def _set_creators(req: PageRequest, fields: Fields) -> None:
-    name, writers = req.parts["name"], fields.get("to") == "writers"
+    name = req.parts["name"]
+    writers = fields.get("to") == "writers"
     if writers:
         message = "A writer becomes an admin of each repository that they create, and can make it public or delete it."
         forms.confirm(req, fields, f"Let the writers of {name} create repositories", message, opens=True)

@@ -66,8 +66,13 @@ class Survey:
     def __init__(
         self, access: AccessState, name: str, now: datetime, level: int, *, removing: bool, successor: str = ""
     ) -> None:
-        self.access, self.name, self.record, self.removing = access, name, access.record(name), removing
-        self._now, self._level, self._successor = now, level, successor
+        self.access = access
+        self.name = name
+        self.record = access.record(name)
+        self.removing = removing
+        self._now = now
+        self._level = level
+        self._successor = successor
         left = replace(self.record, disabled=True) if isinstance(self.record, User) and not removing else Removed()
         self._after = access if left == self.record else access.updated({tag_of(name): encode(left)})
         self._remaining = Remaining(self._after)
@@ -84,7 +89,8 @@ class Survey:
             yield label, [] if token.ended(self._now) else [self._stops("token", label, f"the token {label}")]
 
     def _own_settings(self) -> Iterator[Effect]:
-        record, name = self.record, self.name
+        record = self.record
+        name = self.name
         if isinstance(record, User):
             if record.admin and not any(map(self._remaining.is_enabled, self._after.admins())):
                 yield Effect("unusable", "cluster", "", "", "no cluster admin is left: only an operator can appoint one")
@@ -137,7 +143,8 @@ class Survey:
     def _credential(self, holder: str, label: str, held: Token | Key | Job, trashed: RepoId | None = None) -> Iterator[Effect]:
         if holder == self.name or maker_of(held) not in self.names or (not isinstance(held, Job) and held.ended(self._now)):
             return
-        (kind, field, noun), option = _CREDENTIALS[type(held)], f"--{'repo' if '/' in holder else 'user'} {holder}"
+        kind, field, noun = _CREDENTIALS[type(held)]
+        option = f"--{'repo' if '/' in holder else 'user'} {holder}"
         command = {
             "token": f"gitquorum token revoke {quote(label)} {option}",
             "key": f"gitquorum key remove {label} {option}",
@@ -146,9 +153,11 @@ class Survey:
         text = f"the {noun} {label} of {holder}, which {self.name} created"
         text += ", and which may have created other tokens" * (held.may == "all")
         if trashed:
-            command, which = "", "the repository" if trashed == holder else f"the repository with the ID {trashed}"
+            command = ""
+            which = "the repository" if trashed == holder else f"the repository with the ID {trashed}"
             text += f"; it works again if {which} leaves the trash"
-        record, heir = trashed or holder, {"by": f"{self._successor}/from-{self.name}"}
+        record = trashed or holder
+        heir = {"by": f"{self._successor}/from-{self.name}"}
         revocation, handover = ({record: {field: {label: change}}} for change in (None, heir))
         yield Effect("survives", kind, holder, label, text, command, revocation, handover, trashed=trashed)
 
@@ -161,12 +170,14 @@ class Survey:
             yield name, [self._hook(name, hook)] if hook and not hook.ended else []
 
     def _hook(self, name: str, hook: Hook) -> Effect:
-        short, own = name.removeprefix(PREFIX), {f"{each}/*" for each in self.names}
+        short = name.removeprefix(PREFIX)
+        own = {f"{each}/*" for each in self.names}
         stopped = own.intersection(hook.repos).union(hook_rights.stopped(self._after, hook, self._now))
         fate: Fate = "stops" if stopped else "survives"
         patterns = ", ".join(sorted(stopped) or hook.repos) or "deleted repositories"
         text = f"the webhook {short} to {hook.target}, for {patterns}"
-        is_maker, serves_others = hook.by in self.names, not (hook.repos and own.issuperset(hook.repos))
+        is_maker = hook.by in self.names
+        serves_others = not (hook.repos and own.issuperset(hook.repos))
         text += f", which {self.name} created" * is_maker
         if stopped and (surviving := [each for each in hook.repos if each not in stopped]):
             text += f"; it survives for {', '.join(surviving)}"
@@ -188,7 +199,8 @@ class Survey:
     def _has_lapsed(self, hook: Hook) -> bool:
         """Whether the hook reads as an account that has no role left on one of its patterns. A handover would resume its
         events, to a receiver which that account has chosen."""
-        access, creator = self.access, self.access.present_owner(hook.by)
+        access = self.access
+        creator = self.access.present_owner(hook.by)
         if hook.owned or creator == OPERATOR:
             return False
         return not all(any(rights(access, creator, RepoId(each.removesuffix("/*")))) for each in hook.repos)
@@ -217,7 +229,8 @@ class Survey:
         for group in sorted(each for each in self._groups if each > after):
             effects = [Effect("stops", "membership", group, "", f"the role {self._groups[group]} in the group {group}")]
             if group in self._without_admin:
-                text, handover = f"the group {group} has no admin left", {group: {"members": {self._successor: "admin"}}}
+                text = f"the group {group} has no admin left"
+                handover = {group: {"members": {self._successor: "admin"}}}
                 effects.append(Effect("unusable", "group", group, "", text, handover=handover))
             yield group, effects
 
@@ -236,7 +249,8 @@ class Survey:
             yield name, [] if gone else [*self._rules(name), *(self._repository(name) if "/" in name else ())]
 
     def _repository(self, name: str) -> Iterator[Effect]:
-        settings, owner = self.access.named(name), self.access.present_owner(name.partition("/")[0])
+        settings = self.access.named(name)
+        owner = self.access.present_owner(name.partition("/")[0])
         if role := self.access.role_among(settings.grants, self.name):
             yield Effect("stops", "grant", name, "", f"the role {role} in the repository {name}")
         if owner in self.names:
@@ -261,7 +275,8 @@ class Survey:
 
     def _rules(self, record: str) -> Iterator[Effect]:
         """A push must satisfy each rule together with all rules whose patterns cover that rule's pattern."""
-        rules, owner = protect_of(self.access.record(record)), self.access.present_owner(record.partition("/")[0])
+        rules = protect_of(self.access.record(record))
+        owner = self.access.present_owner(record.partition("/")[0])
         gives_role = isinstance(self.record, Group) and "/" in record  # the listed accounts may have written through the group
         applying = {owner: protect_of(self._after.record(owner)), record: {**ALWAYS, **rules} if "/" in record else rules}
         matchers = {each: lookup({each: "yes"}) for patterns in applying.values() for each in patterns} if rules else {}
@@ -292,9 +307,11 @@ class Survey:
     def _without_pusher(self, record: str, pattern: str, verb: str, lists: _Lists) -> Iterator[Effect]:
         """The successor joins the lists that name the departing account, and those of this rule that have only names. It gains
         no role and no place in any other list, so a second effect says what it still lacks."""
-        successor, own = self._successor, {*self.names, *self._names_of(self._groups)}
+        successor = self._successor
+        own = {*self.names, *self._names_of(self._groups)}
         patch: dict[str, Any] = {}
-        right, lacking = self._successor_right(record), ""
+        right = self._successor_right(record)
+        lacking = ""
         for (where, each, action), names in lists.items():
             if not {"read", "write"}.isdisjoint(names) or self._remaining.is_among(successor, record, names):
                 continue

@@ -56,7 +56,9 @@ class Sender:
         """The number of changes that this sender has committed."""
         self.missing_files = False
         """If true, pushes may refer to large files that the repository does not have (L4)."""
-        self._url, self._name, self._reporter = url, name, reporter
+        self._url = url
+        self._name = name
+        self._reporter = reporter
         self._local = LocalRepository(git_dir)
         usual, lowest = PIECES_PREFIXES if live else INCOMPLETE_PREFIXES
         self._level = self.limits.get("level", LOWEST)
@@ -72,7 +74,8 @@ class Sender:
             self.mark_incomplete()
             # The refs from a backup may include the marker ref that was just written.
             changed = {ref: oid for ref, oid in changed.items() if self.refs.get(ref) != oid}
-        tips, scratch = set(changed.values()), self._local.path / "piece.pack"
+        tips = set(changed.values())
+        scratch = self._local.path / "piece.pack"
         splitter = Splitter(self._local, self.refs.values(), self.limits.get("pack_bytes_max", PACK_BYTES_MAX), scratch)
         try:
             pack = splitter.whole(tips) or self._send_pieces(splitter, tips)
@@ -85,7 +88,8 @@ class Sender:
 
         A hook or the caller's role may forbid the marker ref but allow all other refs, so a refusal only causes a warning.
         """
-        needed, self._needs_marker = self._needs_marker, False
+        needed = self._needs_marker
+        self._needs_marker = False
         if not needed or any(ref.startswith(self._prefix) for ref in self.refs):
             return
         try:
@@ -109,12 +113,16 @@ class Sender:
         if refusal and self._prefix.startswith(INCOMPLETE_PREFIXES):
             raise CommandError(refusal)
         self._reporter.progress(f"{self._name} is larger than one push may be, so it is sent in pieces")
-        pieces, number, sent_bytes = splitter.pieces(tips), 0, 0
+        pieces = splitter.pieces(tips)
+        number = 0
+        sent_bytes = 0
         piece = next(pieces)
         with ThreadPoolExecutor(1) as packer:
             while piece.tips:
                 pack = piece.pack.replace(piece.pack.with_suffix(".sending"))
-                number, sent_bytes, following = number + 1, sent_bytes + pack.stat().st_size, packer.submit(pieces.__next__)
+                number = number + 1
+                sent_bytes = sent_bytes + pack.stat().st_size
+                following = packer.submit(pieces.__next__)
                 try:
                     self._push(self._temporary(piece.tips), pack)
                 finally:
@@ -133,7 +141,8 @@ class Sender:
             for _ in written(
                 self._url, self._name, portion, pack, self._reporter, old=self.refs, missing_files=self.missing_files
             ):
-                self.changes, pack = self.changes + 1, None
+                self.changes = self.changes + 1
+                pack = None
             for ref, oid in portion.items():
                 if is_zero(oid):
                     del self.refs[ref]

@@ -93,7 +93,8 @@ class _Body:
         with self._pack.open("rb") as file:
             while piece := file.read(PIECE_BYTES):
                 yield piece
-                before, self.sent = self.sent, self.sent + len(piece)
+                before = self.sent
+                self.sent = self.sent + len(piece)
                 if self.sent // PROGRESS_BYTES > before // PROGRESS_BYTES:
                     self._reporter.progress(f"sent {self.sent // MEGABYTE} of {total // MEGABYTE} MB")
 

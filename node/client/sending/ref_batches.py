@@ -36,7 +36,8 @@ def portions(refs: Mapping[str, str], head: str | None) -> Iterator[dict[str, st
         size += len(ref.encode()) + 2 * len(refs[ref]) + REF_BYTES
         if len(portion) == UPDATES_PER_REQUEST_MAX or size > COMMANDS_BYTES_MAX:
             yield portion
-            portion, size = {}, 0
+            portion = {}
+            size = 0
         portion[ref] = refs[ref]
     if portion:
         yield portion

@@ -132,7 +132,8 @@ class Splitter:
 
     def _commits(self, tips: set[str]) -> list[_Commit]:
         """Returns the commits that the destination lacks, parents first."""
-        order, wanted = ("rev-list", "--topo-order", "--reverse", "--stdin"), self._range(tips)
+        order = ("rev-list", "--topo-order", "--reverse", "--stdin")
+        wanted = self._range(tips)
         lines = map(str.split, self._local.lines(*order, "--parents", given=wanted))
         commits = {oid: _Commit(oid, parents) for oid, *parents in lines}
         objects = self._local.lines(*order, "--objects", "--in-commit-order", "--no-object-names", given=wanted)
@@ -154,7 +155,8 @@ class Splitter:
         for item, size in sized:
             if group and total + size > self._piece_bytes:
                 yield group
-                group, total = [], 0
+                group = []
+                total = 0
             group.append(item)
             total += size
         if group:

@@ -67,7 +67,8 @@ AskToRemove = Annotated[Question, always_ask("remove")]
 def disable(url: NodeUrl, name: Account, output: Output, choices: Chosen, confirm: Confirm) -> None:
     """Disable an account. First shows what stops, survives or becomes unusable."""
     leaving = _Departure(url, owner_name(name), "user", "disable", choices, output)
-    account, pages = leaving.name, leaving.pages()
+    account = leaving.name
+    pages = leaving.pages()
     try:
         leaving.show(list(islice(pages, None if choices.dry_run else PAGES_BEFORE_LOCKOUT)))
     except (CommandError, NodeSilent) as error:
@@ -103,8 +104,12 @@ def remove_group(url: NodeUrl, name: GroupName, output: Output, choices: Chosen,
 @linearizable_reads()
 def _remove(leaving: "_Departure", confirm: Question) -> None:
     """With ``--dry-run``, ``--revoke`` or ``--hand-over``, the name may have been removed already."""
-    url, name, kind, choices = leaving.url, leaving.name, leaving.kind, leaving.choices
-    noun, listing = "account" if kind == "user" else kind, f"gitquorum {kind} list"
+    url = leaving.url
+    name = leaving.name
+    kind = leaving.kind
+    choices = leaving.choices
+    noun = "account" if kind == "user" else kind
+    listing = f"gitquorum {kind} list"
     absent = CommandError(f"there is no {noun} {name}; see: {listing}", Exit.NOT_FOUND)
     pages = list(leaving.pages())
     if not pages:
@@ -135,9 +140,14 @@ class _Departure:
     """One run of a command, with the effects that it has shown."""
 
     def __init__(self, url: str, name: str, kind: str, action: str, choices: Choices, output: Output) -> None:
-        self.url, self.name, self.kind, self.choices = url, name, kind, choices
-        self._action, self._output = action, output
-        self._path, self._command = f"/-/departures/{name}", f"gitquorum {kind} {action} {name}"
+        self.url = url
+        self.name = name
+        self.kind = kind
+        self.choices = choices
+        self._action = action
+        self._output = output
+        self._path = f"/-/departures/{name}"
+        self._command = f"gitquorum {kind} {action} {name}"
         self._effects: dict[str, Effect] = {}
         self._planned: dict[str, SettingChange] = {}
         self._made: dict[str, SettingChange] = {}
@@ -147,10 +157,12 @@ class _Departure:
     def pages(self) -> Iterator[DeparturePage]:
         """Yields nothing if the node is older than 0.5.0, and the command line has no option that needs a newer one."""
         path = f"{self._path}?action={self._action}&hand_over={self.choices.successor}&limit={PAGE}"
-        failed, revoking = f"cannot list what depends on {self.name}", "&revoke=true" if self.choices.revoke else ""
+        failed = f"cannot list what depends on {self.name}"
+        revoking = "&revoke=true" if self.choices.revoke else ""
         first = get(self.url, path + revoking)
         if revoking and first.problem.get("type") == "/problems/invalid-request":  # 0.5.0 refuses this parameter
-            first, revoking = get(self.url, path), ""
+            first = get(self.url, path)
+            revoking = ""
         path += revoking
         if first.status == 404 and not str(first.problem.get("type")).endswith("owner-absent"):
             if self.choices != Choices():
@@ -203,7 +215,8 @@ class _Departure:
     def settle(self, state: str = "") -> None:
         """Revokes and hands over what the command line asks for. ``state`` begins the message of a failure."""
         body: dict[str, object] = {"action": self._action, "revoke": self.choices.revoke, "hand_over": self.choices.successor}
-        progress, count = Progress(self._output), 0
+        progress = Progress(self._output)
+        count = 0
         while self.choices.settles:
             answer = write(
                 self.url, "POST", self._path, body, check_with=f"{self._command} --dry-run", timeout_s=SETTLE_TIMEOUT_S
@@ -217,7 +230,8 @@ class _Departure:
             body["cursor"] = page["next"]
 
     def report(self, result: dict[str, object], outcome: str) -> None:
-        effects, lines = list(self._effects.values()), [*self._listed("Changed:", self._made), outcome]
+        effects = list(self._effects.values())
+        lines = [*self._listed("Changed:", self._made), outcome]
         known: list[dict[str, str]] = [
             {effect["kind"]: effect["name"], "repository" if "/" in effect["record"] else "account": effect["record"]}
             for effect in effects

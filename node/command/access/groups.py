@@ -91,7 +91,8 @@ def edit(
 
 def set_member(url: NodeUrl, name: Name, account: Account, role: Role, output: Output) -> None:
     """Add a member, change a member's role, or remove a member."""
-    group, account = owner_name(name), owner_name(account)
+    group = owner_name(name)
+    account = owner_name(account)
     wanted = None if role == "none" else role
     changed = change(url, {group: {"members": {account: wanted}}}, f"{group} is unchanged", check_with=LIST_COMMAND)
     if wanted is None and not changed:

@@ -65,7 +65,8 @@ def _set(url: str, name: str, job: str, wanted: Patch | None, output: Output) ->
     def read() -> ShownRecord:
         return record(url, repository, entries=False) if wanted else {}
 
-    repository, failed = repository_key(name), f"the access of the job {job} to {name} is unchanged"
+    repository = repository_key(name)
+    failed = f"the access of the job {job} to {name} is unchanged"
     _, answer = change_record(url, repository, read, patch_of, failed, check_with=f"gitquorum repo job {name}")
     output.result({"repo_id": repository, "job": job, "changed": bool(answer.get("changed"))})
 

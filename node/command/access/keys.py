@@ -79,7 +79,8 @@ def add(
             raise CommandError(f"{holder.name} has a key {name} already: {advice}")
         return {"keys": {name: {"key": key, "may": may, "ends": ends, "refs": refs or None}}}
 
-    failed, check_with = f"{holder.name} has no new key", f"gitquorum key list{holder.option}"
+    failed = f"{holder.name} has no new key"
+    check_with = f"gitquorum key list{holder.option}"
     change_record(url, holder.name, lambda: record(url, holder.name), patch_of, failed, check_with=check_with)
     result: dict[str, object] = {
         "key": name,
@@ -98,10 +99,8 @@ def add(
 def show_list(url: NodeUrl, holder: KeyHolder, output: Output) -> None:
     """List keys, with their fingerprints and the day of their last use."""
     keys = record(url, holder.name, entries=False).get("keys", {})
-    uses, prints = (
-        last_uses(url, holder.name, keys, output),
-        {name: fingerprint_of_line(key["key"]) for name, key in keys.items()},
-    )
+    uses = last_uses(url, holder.name, keys, output)
+    prints = {name: fingerprint_of_line(key["key"]) for name, key in keys.items()}
     found = [
         {"name": name, "fingerprint": prints[name], "may": "write", "ends": None, "by": "", **key, **uses[name]}
         for name, key in keys.items()

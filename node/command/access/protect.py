@@ -116,7 +116,8 @@ def _change(url: str, name: str, key: str, refs: str, rule: Patch | None, output
     see = f"gitquorum repo protect {name}"
     read = partial(record, url, key, entries=bool(tokens))
     found, answer = change_record(url, key, read, patch_of, f"{refs} keeps its protection", check_with=see)
-    own, done = _own(key, found), {"changed": bool(answer.get("changed")), "changes": answer.get("changes", [])}
+    own = _own(key, found)
+    done = {"changed": bool(answer.get("changed")), "changes": answer.get("changes", [])}
     if rule and rule.get("statuses"):
         old = own.get(refs, {})
         if "bypass" in old and "bypass" not in rule:

@@ -24,7 +24,8 @@ Size = Annotated[str, typer.Argument(help="For example 500MiB or 10GB. none remo
 
 def set_(url: NodeUrl, name: Name, size: Size, output: Output) -> None:
     """Set or remove a quota. Requires a cluster admin."""
-    key, limit = _key(name), _bytes_of(size)
+    key = _key(name)
+    limit = _bytes_of(size)
     change(url, {key: {"quota_bytes": limit}}, f"the quota of {name} is unchanged", check_with=f"gitquorum quota show {name}")
     shown = show(url, name, output)
     if limit is not None and shown["used_bytes"] > limit:

@@ -26,13 +26,16 @@ def group(url: NodeUrl, name: Old, new_name: New, output: Output) -> None:
 
 
 def _rename(url: str, kind: str, name: str, new_name: str, output: Output) -> None:
-    old, new = owner_name(name), owner_name(new_name)
+    old = owner_name(name)
+    new = owner_name(new_name)
     if old == new:
         raise CommandError(f"{old} has that name already: choose another one", Exit.USAGE)
     check_kind(url, old, kind)
-    moved, changed = 0, False
+    moved = 0
+    changed = False
     for step in steps(url, kind, old, new):
-        moved, changed = moved + step["repositories"], changed or step["changed"]
+        moved = moved + step["repositories"]
+        changed = changed or step["changed"]
         said = f"{old} is now {new}; {counted(moved, 'repository', 'repositories')} moved"
         if not step["finished"]:
             output.progress(f"{said} so far")

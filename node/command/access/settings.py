@@ -23,7 +23,8 @@ Role = Annotated[Literal["read", "write", "admin", "none"], typer.Argument(help=
 
 def grant(url: NodeUrl, name: RepoName, who: Who, role: Role, output: Output) -> None:
     """Let an account or a group read, write or administer a repository."""
-    repository, holder = repository_key(name), owner_name(who)
+    repository = repository_key(name)
+    holder = owner_name(who)
     wanted = None if role == "none" else role
     had_no_settings = wanted is None and not has_record(url, repository)  # then the edit creates a record, which is a change
     body = applied(
@@ -32,7 +33,8 @@ def grant(url: NodeUrl, name: RepoName, who: Who, role: Role, output: Output) ->
         f"{who}'s access to {name} is unchanged",
         check_with=_show_command(name),
     )
-    changed, notes = bool(body.get("changed")), show_notes(body, output)
+    changed = bool(body.get("changed"))
+    notes = show_notes(body, output)
     if had_no_settings or (wanted is None and not changed):
         output.warning(f"{holder} had no grant on {name}; check the spelling with: {_show_command(name)}")
     if wanted is None:
@@ -112,16 +114,20 @@ def edit(url: str, name: str, output: Output, settings: Mapping[str, object], de
     wanted = {key: value for key, value in settings.items() if value is not None}
     if not wanted and default_branch is None:
         raise CommandError("nothing to change: specify an option, for example --public", Exit.USAGE)
-    changed, wanted_head, notes = False, {}, Noted()
+    changed = False
+    wanted_head = {}
+    notes = Noted()
     if default_branch is not None:
         head = default_branch if default_branch.startswith("refs/") else f"refs/heads/{default_branch}"
         answer = write(url, "PATCH", path_of(repository), {"head": head}, check_with=f"gitquorum repo show {name}")
         settled(answer, f"the default branch of {name} is unchanged", Edited)
-        changed, wanted_head = True, {"head": head}
+        changed = True
+        wanted_head = {"head": head}
     if wanted:
         failed = f"{', '.join(wanted)}: {name} is unchanged"
         body = applied(url, {repository.key: wanted}, failed, check_with=_show_command(name))
-        changed, notes = bool(body.get("changed")) or changed, show_notes(body, output)
+        changed = bool(body.get("changed")) or changed
+        notes = show_notes(body, output)
     output.result({"repo_id": str(repository), **wanted_head, **wanted, "changed": changed, **notes})
 
 

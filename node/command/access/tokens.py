@@ -213,7 +213,8 @@ def revoke_command(
 
 def revoke(url: str, holder: Holder, name: str, output: Output) -> None:
     """Revokes a token. If it was rotated, also revokes the old token, which would otherwise keep working for a day."""
-    failed, check_with = f"{holder.name}'s token {name} still works", f"gitquorum token list{holder.option}"
+    failed = f"{holder.name}'s token {name} still works"
+    check_with = f"gitquorum token list{holder.option}"
     token = f"{holder.name}/{name}"
     found = made_by(url, token) if (who := _caller(url)) and who.get("name") in (token, f"{token}~") else None
     if not change(url, {holder.name: {"tokens": {name: None, f"{name}~": None}}}, failed, check_with=check_with):
@@ -224,8 +225,10 @@ def revoke(url: str, holder: Holder, name: str, output: Output) -> None:
 
 
 def revoke_all(url: str, holder: Holder, output: Output) -> None:
-    failed, check_with = f"{holder.name}'s tokens still work", f"gitquorum token list{holder.option}"
-    who, has_keys = _caller(url), False
+    failed = f"{holder.name}'s tokens still work"
+    check_with = f"gitquorum token list{holder.option}"
+    who = _caller(url)
+    has_keys = False
     found = made_by(url, holder.name) if who and who.get("account") == holder.name else None
     with suppress(CommandError, NodeSilent):  # ``made_by`` reports the error
         has_keys = bool(records(url, holder.name, entries=False).get(holder.name, {}).get("keys"))

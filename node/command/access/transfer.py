@@ -117,7 +117,8 @@ def _living(everything: dict[str, ShownRecord]) -> dict[str, ShownRecord]:
 def _dry_run_steps(steps: list[Patch], before: dict[str, ShownRecord]) -> list[SettingChange]:
     """Tries the steps on a local copy, validating them as a node would, and returns their changes. This way a bad file cannot
     stop an import halfway."""
-    new_id, changes = partial(secrets.token_hex, ID_BYTES), list[SettingChange]()
+    new_id = partial(secrets.token_hex, ID_BYTES)
+    changes = list[SettingChange]()
     copy = AccessState().updated(
         tags_of({name: split(decode(name, json.dumps(each).encode()), new_id) for name, each in before.items()})
     )

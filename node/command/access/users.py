@@ -45,12 +45,14 @@ def add(
             f"{account} exists already; for another token: gitquorum token create NAME --user {account} --may all{advice}"
         )
     # Of several runs at once, only one gets the first token, and only that one may make the account an admin.
-    token, failure = tokens.issue(url, account, tokens.FIRST, "all", tokens.ACCOUNT_DAYS), None
+    token = tokens.issue(url, account, tokens.FIRST, "all", tokens.ACCOUNT_DAYS)
+    failure = None
     try:
         if admin:
             set_admin(url, account, True)
     except CommandError as error:  # the token must still be shown
-        admin, failure = False, error
+        admin = False
+        failure = error
     older = _owned_by(url, account)  # this call must not raise, or the new token would never be shown
     lines = [
         f"{account} can use git now. Git will ask for",
@@ -103,7 +105,8 @@ def edit(
 def show_list(url: NodeUrl, output: Output) -> None:
     """List accounts, their tokens and groups."""
     everything = records(url)
-    groups, renames = dict[str, list[str]](), renames_in(everything)
+    groups = dict[str, list[str]]()
+    renames = renames_in(everything)
     for group, record in everything.items():
         for member in record.get("members", ()):
             groups.setdefault(renames.get(member, member), []).append(group)

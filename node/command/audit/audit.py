@@ -129,7 +129,8 @@ def proofs_for(config: Config, nodes: NodeList | None, earlier: Sequence[Sequenc
 
 def write(db: sqlite3.Connection, proofs: Proofs, read: ReadBlobs, wanted: AuditFilter, writer: Writer, disk: Line) -> int:
     """Writes the audit, and returns the number of entries that failed verification."""
-    rights, flaws = Rights(), 0
+    rights = Rights()
+    flaws = 0
     proofs.read_lists(db, read)
     wanted = replace(wanted, accounts=owner_names(proofs.renames, wanted.account))
     wanted = replace(wanted, selected=selection(proofs.lists, proofs.renames, wanted.repository))

@@ -124,7 +124,8 @@ class Proofs:
 
     def _unproven_by_later(self, db: sqlite3.Connection, change: Change, believed: Sequence[VoterSet]) -> str:
         """Verifies an uncertified change using a later change's certificate. Returns why that failed, or an empty string."""
-        position, later = change.position, change
+        position = change.position
+        later = change
         for version in count(position.version + 1):
             if handover := later.handover:  # trust the new voters only if the handover does not shrink the majority
                 if (

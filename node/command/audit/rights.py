@@ -19,7 +19,8 @@ from node.access.records import (
     with_fields,
 )
 
-EVERYBODY, ALL_ACCOUNTS = "everybody", "all"
+EVERYBODY = "everybody"
+ALL_ACCOUNTS = "all"
 
 
 class Rights:
@@ -40,7 +41,8 @@ class Rights:
             if change.version >= version:
                 self._records[change.name] = change.version, change.after
             for field, part in parts_of(change.after).items():
-                entries, after = self._parts.setdefault(part.id, {}), collections_of(change.after)[field]
+                entries = self._parts.setdefault(part.id, {})
+                after = collections_of(change.after)[field]
                 for key in (*collections_of(change.before).get(field, ()), *after):
                     if change.version >= entries.get(key, (0, None))[0]:
                         entries[key] = change.version, after.get(key)
@@ -49,7 +51,9 @@ class Rights:
 
     def accounts(self) -> Iterator[dict[str, Any]]:
         """Yields the accounts with their grants. Each account is also an admin of the repositories under its name."""
-        records, given, former = self._now(), dict[str, list[str]](), dict[str, list[str]]()
+        records = self._now()
+        given = dict[str, list[str]]()
+        former = dict[str, list[str]]()
         now = {name: each.renamed_to for name, each in records.items() if isinstance(each, Removed) and each.renamed_to}
         for name, present in now.items():
             former.setdefault(present, []).append(name)

@@ -116,7 +116,8 @@ class Availability:
             down = [name for name, state in self._statuses.items() if not state["running"]]
             return f"no member with data answers; not running: {', '.join(down)}" if down else ""
         if node in self.rejoining:
-            grantors, absent = self.having("active", "draining"), {*self.silent, *self.rejoining}
+            grantors = self.having("active", "draining")
+            absent = {*self.silent, *self.rejoining}
             if len(present := [name for name in grantors if name not in absent]) < (needed := majority(len(grantors))):
                 return f"it needs {needed} other members with their data, and only has {', '.join(present) or 'none'}"
             waited_for = [each for each in self.stranded if each.id == ACCESS_REPOSITORY.key]

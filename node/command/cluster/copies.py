@@ -51,7 +51,8 @@ def copies_at(url: str, *, local: bool = False) -> Copies | None:
 
 def copies_of(listed: ListedNodes, *, local: bool = False) -> Copies | None:
     """Describes the region whose repositories have the fewest voters. ``local`` is true for a cluster of ``gitquorum up``."""
-    home, regions = listed.get("home", ""), dict[str, list[ListedNode]]()
+    home = listed.get("home", "")
+    regions = dict[str, list[ListedNode]]()
     for each in listed.get("nodes", ()):
         regions.setdefault(each.get("region", home), []).append(each)
     voting = [name for name, members in regions.items() if name == home or any(each["repositories"] for each in members)]

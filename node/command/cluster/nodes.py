@@ -171,7 +171,8 @@ def set_replicas(
         raise CommandError("the number of replicas must be a positive number, or all", Exit.USAGE)
     replicas: int | Literal["all"] = "all" if number == "all" else int(number)
     listed = survey(url)
-    before, after = _copies(listed), _copies(listed | {"replicas": replicas})
+    before = _copies(listed)
+    after = _copies(listed | {"replicas": replicas})
     if after < before:
         failures = counted((after - 1) // 2, "failed node")
         output.warning(f"With {counted(after, 'replica')} instead of {before}, a repository survives {failures}.")
@@ -203,7 +204,8 @@ def set_home(
 ) -> None:
     """Name the home region, or move the voters to another region."""
     listed = survey(url)
-    before, moves = listed["home"], region != listed["home"] and region in _regions(listed)
+    before = listed["home"]
+    moves = region != listed["home"] and region in _regions(listed)
     if moves:
         confirm(f"Move the voters of all repositories from {before} to {region}?")
     listed = set_placement(url, {"home": region})
@@ -245,7 +247,9 @@ def watch(url: str, output: Output) -> ListedNodes:
     Raises:
         CommandError: UNAVAILABLE if nothing has moved for a while and the remaining moves are blocked.
     """
-    shown, before, changed_at = "", list[str](), time.monotonic()
+    shown = ""
+    before = list[str]()
+    changed_at = time.monotonic()
     while not (listed := survey(url))["settled"]:
         states = ((each["node_id"], _joined(_moving(each), each["problem"])) for each in listed["nodes"])
         line = (
@@ -254,7 +258,8 @@ def watch(url: str, output: Output) -> ListedNodes:
         if line != shown:
             output.progress(shown := line)
         if (left := [_moving(each) for each in listed["nodes"]]) != before:
-            before, changed_at = left, time.monotonic()
+            before = left
+            changed_at = time.monotonic()
         elif time.monotonic() - changed_at >= STUCK_S:
             if obstacle := _obstacle(url, listed):
                 raise CommandError(f"the moves cannot finish: {obstacle}; for a fix, run: gitquorum doctor", Exit.UNAVAILABLE)

@@ -48,7 +48,8 @@ def _invite(
             "a container's key is kept outside it, so replace only its volume (docs/run/recovery.md, Replace a dead machine)",
             Exit.USAGE,
         )
-    cluster, names = Availability.of(home), ", ".join(node.id for node in lost)
+    cluster = Availability.of(home)
+    names = ", ".join(node.id for node in lost)
     if not cluster.members:
         raise CommandError("no node with data answers; for the next step, run: gitquorum doctor", Exit.UNAVAILABLE)
     if running := [node.id for node in lost if node.id not in cluster.silent]:
@@ -65,7 +66,8 @@ def _invite(
             Exit.USAGE,
         )
     confirm(f"Replace {names}?")
-    url, body = cluster.by_id[cluster.working[0]].url, {"accept_loss_from": cluster.working * accept_loss}
+    url = cluster.by_id[cluster.working[0]].url
+    body = {"accept_loss_from": cluster.working * accept_loss}
     made = [
         call(url, "POST", f"{PATH}/{quote(node.id)}/replacement", f"cannot replace {node.id}", NodeInvitation, body)
         for node in lost

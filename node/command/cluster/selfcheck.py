@@ -42,7 +42,8 @@ def selfcheck(home: Home, output: Output) -> dict[str, Any]:
     ready = [node for node in home.load().nodes if why_not_ready(node) is None]
     if not ready:
         raise CommandError("no node is ready to write; see: gitquorum status", Exit.UNAVAILABLE)
-    through, other = ready[0], ready[-1]
+    through = ready[0]
+    other = ready[-1]
     account = get(through.url, "/whoami").body_as(WhoAmI).get("account")
     repository = f"{account}/gitquorum-selfcheck" if account else SELFCHECK_REPOSITORY  # only an operator may write there
     _ensure_repository(through, repository)

@@ -65,7 +65,8 @@ def finalize(urls: Annotated[Sequence[str], From(_urls)], output: Output, confir
 
 def _survey(urls: Sequence[str]) -> tuple[str, UpgradeStatus]:
     """Fetches the upgrade state, preferably from an up-to-date node. Older nodes may not know the route or the new level."""
-    failures, code = [], Exit.UNAVAILABLE
+    failures = []
+    code = Exit.UNAVAILABLE
     older = []
     for url in urls:
         try:

@@ -24,7 +24,8 @@ DOCTOR = "for a fix, run: gitquorum doctor"
 def wait_serving(node: ClusterNode, output: Output, obstacle: Callable[[], str] = str) -> None:
     """Waits until the node serves. Raises ``CommandError`` on failure, or as soon as ``obstacle`` returns an error message."""
     began_at = news_at = reported_at = examined_at = time.monotonic()
-    reason, reasons = "", set[str]()
+    reason = ""
+    reasons = set[str]()
     while True:
         try:
             ready = get(node.url, "/readyz", timeout_s=3.0)

@@ -151,7 +151,8 @@ class _Project:
 
     def kept(self) -> Iterator[str]:
         """Yields a message for each option that conflicts with an existing setting. Ignores options with default values."""
-        usual, there = ComposeOptions(), self._settings()
+        usual = ComposeOptions()
+        there = self._settings()
         asked = dict(self._options.images)
         if self._options.base_port != usual.base_port:
             asked |= self._ports()
@@ -191,8 +192,10 @@ class _Project:
 
     def _check_env(self) -> None:
         """Rejects empty or invalid values in ``.env``. Otherwise Compose would wrongly advise the user to rerun ``init``."""
-        there, folder = self._settings(), self._home.folder
-        uid, secrets_in = there.get("GITQUORUM_UID"), there.get("GITQUORUM_SECRETS")
+        there = self._settings()
+        folder = self._home.folder
+        uid = there.get("GITQUORUM_UID")
+        secrets_in = there.get("GITQUORUM_SECRETS")
         if uid is not None and not re.fullmatch(r"[0-9]{1,10}", uid):
             raise self._invalid("GITQUORUM_UID", "a user id")
         if secrets_in is not None and (self._env.parent / os.path.expanduser(secrets_in)).resolve() != folder.resolve():

@@ -34,7 +34,8 @@ def read_env(path: Path, environ: Mapping[str, str]) -> dict[str, str]:
     content = _content(path)
     if content.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)) or b"\0" in content[:2]:
         raise CommandError(f"Docker Compose cannot read {path}: save the file as UTF-8")
-    text, at = content.decode("utf-8-sig", "replace"), 0
+    text = content.decode("utf-8-sig", "replace")
+    at = 0
     assigned: dict[str, str] = {}
     known = ChainMap(dict(environ), assigned)
     while (at := _end_of(_SPACE, text, at)) < len(text):
@@ -111,7 +112,8 @@ def _unescaped(escape: re.Match[str]) -> str:
 
 
 def _interpolated(text: str, known: Mapping[str, str]) -> str:
-    parts, at = [], 0
+    parts = []
+    at = 0
     while found := _DOLLAR.search(text, at):
         parts.append(text[at : found.start()])
         at = found.end()
@@ -126,7 +128,8 @@ def _interpolated(text: str, known: Mapping[str, str]) -> str:
 
 def _closing_brace(text: str, start: int) -> int:
     """Returns the position of the matching brace, or else of the last one in the line."""
-    depth, last = 1, None
+    depth = 1
+    last = None
     for brace in re.compile("[{}]").finditer(text, start, _end_of(_UNQUOTED, text, start)):
         depth, last = (depth + 1, last) if brace[0] == "{" else (depth - 1, brace.start())
         if not depth:

@@ -63,7 +63,8 @@ def init_helm(
         raise CommandError(f"with --helm, --nodes must be 1 to {PODS_MAX}, and --url may be given only once", Exit.USAGE)
     namespace, release = found.groups()
     folder = parent / f"{release}-helm"
-    file, keys = folder / "values.json", folder / "keys"
+    file = folder / "values.json"
+    keys = folder / "keys"
     is_new = not folder.exists()
     values = Values(cluster=cluster, founders=pods) if is_new else _read(file, keys, release)
     if urls:
@@ -126,7 +127,8 @@ def _hosts(values: Values, namespace: str, release: str) -> list[str]:
         raise CommandError(f"extraConfig in {release}-helm/values.json is not TOML: {error}") from error
     if not isinstance(extra, list) or not all(isinstance(name, str) and _HOST.fullmatch(name) for name in extra):
         raise CommandError('host_names in extraConfig takes a list of names without ports, such as ["git.example.org"]')
-    service, domain = f"{release}.{namespace}", values.added("clusterDomain") or "cluster.local"
+    service = f"{release}.{namespace}"
+    domain = values.added("clusterDomain") or "cluster.local"
     own = [f"*.{release}-nodes.{namespace}.svc", release, service, f"{service}.svc", f"{service}.svc.{domain}"]
     return list(dict.fromkeys(filter(None, [*own, urlsplit(values.public_url).hostname, *extra])))
 
@@ -146,7 +148,8 @@ def _vacated(values: Values, release: str, removed: Sequence[str]) -> list[int]:
 
 def _replace_node(values: Values, folder: Path, pod: str, ordinal: int) -> None:
     """Archives the pod's key and generates a new key. If a run stops before it saves the values, this is safe to repeat."""
-    key, kept = folder / "keys" / f"{pod}.pem", folder / "removed" / f"{values.nodes_of(pod)[-1]}.pem"
+    key = folder / "keys" / f"{pod}.pem"
+    kept = folder / "removed" / f"{values.nodes_of(pod)[-1]}.pem"
     kept.parent.mkdir(exist_ok=True)
     if not kept.exists():
         write_private_text(kept, read_text(key))

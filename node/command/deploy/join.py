@@ -45,7 +45,8 @@ def join(
     serve: Annotated[bool, typer.Option("--serve", help="Then run the node in the foreground.")] = False,
 ) -> None:
     """On a new machine: make a private key, and fetch the cluster's settings. gitquorum setup --join also starts the node."""
-    parsed, folder = read_invitation(invitation), folder.absolute()
+    parsed = read_invitation(invitation)
+    folder = folder.absolute()
     make_node_folder(folder, output)
     place = ClusterNode(parsed.node_id, 0, folder)
     if (place.data / ".journal").exists() or (place.config.exists() and not is_invited(place, parsed)):
@@ -128,7 +129,8 @@ def configure(place: ClusterNode, url: str, shared: dict[str, Any], output: Outp
     if "pre_receive" in shared and not Path(shared["pre_receive"]).exists():
         output.warning(f"before you start the node, copy {shared['pre_receive']} from another one")
     if OWN_USER in shared.get("amqp_url", ""):
-        password, members = secrets.token_urlsafe(24), [each["id"] for each in shared["members"]]
+        password = secrets.token_urlsafe(24)
+        members = [each["id"] for each in shared["members"]]
         settings["amqp_url"] = shared["amqp_url"].replace(OWN_USER, f"{place.id}:{password}")
         write_private_text(folder / "broker-user.json", json.dumps(definitions_of_new(place.id, password, members), indent=2))
         output.warning(

@@ -50,7 +50,8 @@ def init_machines(parent: Path, urls: Sequence[str], name: str, output: Output) 
     """
     check_name(name)
     folders = [parent / folder for folder in _folders(urls)]
-    names, marker = [folder.name for folder in folders], parent / UNFINISHED
+    names = [folder.name for folder in folders]
+    marker = parent / UNFINISHED
     unfinished = marker.read_text().split() if marker.exists() else []
     existing = [folder for folder in folders if folder.exists()]
     for folder in existing:

@@ -15,7 +15,8 @@ _SYNCHRONIZE = "on each node's machine: timedatectl set-ntp true"
 
 
 def clocks_agree(statuses: Statuses) -> list[Check]:
-    found, undecided = [], dict[str, Health]()
+    found = []
+    undecided = dict[str, Health]()
     for node, state in statuses.items():
         health = state["health"] or {}
         if abs(skew_s := health.get("clock_skew_s", 0)) > SKEW_S_MAX:
@@ -31,7 +32,8 @@ def details_withheld(node: str, health: Health) -> Check | None:
         return None
     skipped = "it showed no details, so most checks were skipped"
     if bounds := health["time"]:
-        earliest, latest = datetime.fromisoformat(bounds["earliest"]), datetime.fromisoformat(bounds["latest"])
+        earliest = datetime.fromisoformat(bounds["earliest"])
+        latest = datetime.fromisoformat(bounds["latest"])
         if (latest - earliest).total_seconds() <= VALID_S:
             if abs(offset_s := time.time() - latest.timestamp()) <= VALID_S:
                 return None

@@ -48,7 +48,8 @@ def data_kept_aside(cluster: Cluster) -> list[Check]:
 
 def rescued(statuses: Statuses) -> list[Check]:
     """Reports rescued repositories until they are saved or deleted, because they may have acknowledged pushes."""
-    found, command = [], "gitquorum repo rescue --yes"
+    found = []
+    command = "gitquorum repo rescue --yes"
     for node, state in statuses.items():
         if count := len(unsaved(data_dir_of(node))) if node.config.is_file() else (state["health"] or {}).get("rescued"):
             kept = counted(count, "repository", "repositories")

@@ -24,7 +24,9 @@ def repositories_complete(statuses: Statuses, *, every: bool = False) -> list[Ch
     if not statuses or not all(state["ready"] for state in statuses.values()):
         return []
     url = next(iter(statuses)).url
-    names, found, missed = (each["repo_id"] for each in each_listed(url)), list[Check](), False
+    names = (each["repo_id"] for each in each_listed(url))
+    found = list[Check]()
+    missed = False
     try:
         while page := list(islice(names, LIST_MAX)):
             commands = at_once(partial(_unfinished_command, url, inf if every else time.monotonic() + SEARCH_S), page)

@@ -11,7 +11,8 @@ from node.client.rest import NodeSilent, get_pages
 from node.command.doctor.check import Check, Statuses
 
 PAGES_MAX = 10
-NAMES_SHOWN, EFFECTS_SHOWN = 20, 3
+NAMES_SHOWN = 20
+EFFECTS_SHOWN = 3
 
 
 def left_behind(statuses: Statuses, *, every: bool) -> list[Check]:
@@ -31,7 +32,9 @@ def left_behind(statuses: Statuses, *, every: bool) -> list[Check]:
 
 
 def _check(left: Leftover) -> Check:
-    name, count, successor = left["name"], left["count"], left["cluster_admin"]
+    name = left["name"]
+    count = left["count"]
+    successor = left["cluster_admin"]
     detail = f"{name} was removed, and has left: " + "; ".join(each["text"] for each in left["effects"][:EFFECTS_SHOWN])
     detail += f"; and at least {count - EFFECTS_SHOWN:,} more" * (count > EFFECTS_SHOWN)
     command = f"gitquorum user remove {name}"
@@ -45,7 +48,8 @@ def _check(left: Leftover) -> Check:
 
 
 def unfinished_renames(statuses: Statuses) -> list[Check]:
-    url, found = next((node.url for node, state in statuses.items() if state["ready"]), ""), list[Check]()
+    url = next((node.url for node, state in statuses.items() if state["ready"]), "")
+    found = list[Check]()
     with suppress(NodeSilent, CommandError):  # other checks report a silent node, and older releases lack this route
         for page in get_pages(url, "/-/renames?limit=1000", "renames cannot be listed", RenamePage) if url else ():
             for each in page["renames"]:

@@ -22,7 +22,8 @@ REPOSITORIES_SHOWN = 50
 
 def large_files(statuses: Statuses) -> list[Check]:
     """Reports nodes that lack large files, because those files then have fewer copies (L6)."""
-    checks, wait = [], "do not remove a disk meanwhile; if this persists, gitquorum verify lists the files"
+    checks = []
+    wait = "do not remove a disk meanwhile; if this persists, gitquorum verify lists the files"
     for count, nodes in by_answer(statuses, "lfs_missing").items():
         if count is None:
             checks.append(Check("large files", "note", f"not counted yet on {nodes}"))

@@ -99,7 +99,8 @@ def _stays_up(unit: Path, settings: Mapping[str, str]) -> list[Check]:
         checks.append(Check("systemd", "note", detail, "add that setting", (add, "systemctl daemon-reload")))
     rule = system_path(machines.NEEDRESTART)
     if rule.parent.is_dir() and not rule.exists():
-        detail, add = "needrestart may restart all nodes at once", f"echo {shlex.quote(machines.NO_RESTART)} > {rule}"
+        detail = "needrestart may restart all nodes at once"
+        add = f"echo {shlex.quote(machines.NO_RESTART)} > {rule}"
         checks.append(Check("systemd", "note", detail, "exempt the service", (add,)))
     return checks
 
@@ -107,7 +108,8 @@ def _stays_up(unit: Path, settings: Mapping[str, str]) -> list[Check]:
 def files_readable(folder: Path) -> list[Check]:
     """Finds the files that root can read, but the node cannot. A running node needs some of them only at its next start."""
     try:
-        config, owner = Config.from_file(folder / "node.toml"), folder.stat()
+        config = Config.from_file(folder / "node.toml")
+        owner = folder.stat()
     except (ValueError, OSError):
         return []  # another check reports this
     named = (path for name in PATHS if (path := getattr(config, name)) and os.path.exists(path))

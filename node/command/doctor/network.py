@@ -31,11 +31,13 @@ def peers_connected(statuses: Statuses) -> list[Check]:
         fix = f"check the firewall, DNS and certificates between them, and the log of {target.id}"
         commands: tuple[str, ...] = ()
         if peer["url"] != target.url and not target.region:  # URLs normally differ between the regions of a local cluster
-            fix, commands = f"if it has moved to {target.url}, tell {name}", (_update(target.id, target.url, name),)
+            fix = f"if it has moved to {target.url}, tell {name}"
+            commands = (_update(target.id, target.url, name),)
         elif target.address:
             fix += f"; {if_moved(target.id)}"
         if standing == "member" and Symptom.PEER_REFUSES_WHILE_REJOINING.shown_by(peer["reason"], peer.get("code")):
-            fix, commands = f"{target.id} has only just rejoined: run doctor again in a few seconds", ()
+            fix = f"{target.id} has only just rejoined: run doctor again in a few seconds"
+            commands = ()
         detail = f"{name} cannot reach {target.id} at {peer['url']}: {peer['reason']}"
         checks.append(Check("peers", "problem", detail, fix, commands))
     if links and all(peer["state"] == "alive" for _, peer in links):
@@ -107,7 +109,8 @@ def identities(statuses: Statuses) -> list[Check]:
 
 def broker_connections(statuses: Statuses) -> list[Check]:
     """Even a running broker may be frozen, be blocked by an alarm, or refuse a password."""
-    found, connected = [], []
+    found = []
+    connected = []
     for node, state in statuses.items():
         if not (broker := (state["health"] or {}).get("broker")):
             continue

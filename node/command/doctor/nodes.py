@@ -68,7 +68,8 @@ def zones_known(listed: ListedNodes | None) -> list[Check]:
     """Kubernetes spreads the pods over zones, but placement cannot see them. That matters once it has a choice of nodes."""
     if not listed:
         return []
-    active, replicas = [each for each in listed.get("nodes", ()) if each["state"] == "active"], listed.get("replicas", "all")
+    active = [each for each in listed.get("nodes", ()) if each["state"] == "active"]
+    replicas = listed.get("replicas", "all")
     if replicas == "all" or len(active) <= replicas:
         return []
     steps = []
@@ -99,7 +100,8 @@ def removed(node: ClusterNode, *, healthy: bool) -> Check:
 
 
 def _not_serving(node: ClusterNode, state: NodeStatus) -> Check:
-    installation, problem = node.installation, partial(Check, "nodes", "problem", state["reason"] or "")
+    installation = node.installation
+    problem = partial(Check, "nodes", "problem", state["reason"] or "")
     if not node.address:
         return problem(installation.advice(*installation.restart), installation.restart)
     if _has(state, Symptom.CERTIFICATE_OUT_OF_DATE):

@@ -56,7 +56,8 @@ def _weight(view: OutpostInfo) -> tuple[int, ...]:
 
 def _findings(outpost: OutpostInfo, state: str, nodes: Sequence[ClusterNode]) -> list[Check]:
     """Returns the findings for one outpost. Any of the ``nodes`` may be the outpost's reconciler."""
-    name, problem = f"{outpost['repo_id']}@{outpost['region']}", outpost["problem"]
+    name = f"{outpost['repo_id']}@{outpost['region']}"
+    problem = outpost["problem"]
     unsent = f"; {counted(outpost['unsent_refs'], 'ref')} not home" if outpost["unsent_refs"] else ""
     found = _conflicts(outpost, name)
     if needed := outpost.get("pack_bytes_needed"):

@@ -99,7 +99,8 @@ def _replace(cluster: Availability, needed: Sequence[str]) -> Check:
     )
     fix = f"{_bring_back(cluster, needed)}; if lost for good, "
     places = [cluster.by_id[name] for name in needed if name in cluster.by_id]
-    command, problem = f"gitquorum node replace {' '.join(needed)}", partial(Check, "lost nodes", "problem", detail)
+    command = f"gitquorum node replace {' '.join(needed)}"
+    problem = partial(Check, "lost nodes", "problem", detail)
     if len(places) == len(needed) and all(map(is_lost, places)):
         return problem(f"{fix}start again with a new key and no data, and {AGAIN}", (f"{command} --yes",))
     if len(places) < len(needed) or any(place.installation.kind != "systemd" for place in places):

@@ -20,7 +20,8 @@ def shared_keys(home: Home) -> list[Check]:
 
 
 def _check(progress: KeyState) -> Check | None:
-    title, command = TITLES[progress.kind], f"gitquorum {progress.kind} rotate"
+    title = TITLES[progress.kind]
+    command = f"gitquorum {progress.kind} rotate"
     if not progress.keys or not (progress.rotating or any(each.in_use for each in progress.holdings.values())):
         return None
     damaged = any(each.damage for each in progress.holdings.values())

@@ -96,7 +96,8 @@ def doctor(
     every: Annotated[bool, typer.Option("--all", help="Check every repository, however long that takes.")] = False,
 ) -> None:
     """Check the cluster for problems, and show how to fix them."""
-    remote, removed = isinstance(home, RemoteHome), list[ClusterNode]()
+    remote = isinstance(home, RemoteHome)
+    removed = list[ClusterNode]()
     findings = [] if remote else [finding for check in _MACHINE for finding in check()]
     if not remote and not home.config.is_file():  # only gitquorum up starts a broker on this machine
         findings += machine.broker_available()
@@ -104,7 +105,8 @@ def doctor(
         try:
             cluster = home.load()
         except (NodeSilent, CommandError) as error:
-            findings, cluster = [Check("nodes", "problem", str(error), _CHECK_LOGIN)], None
+            findings = [Check("nodes", "problem", str(error), _CHECK_LOGIN)]
+            cluster = None
     elif home.exists:
         cluster, removed = _without_removed(home.load())
         present = replace(cluster, nodes=tuple(node for node in cluster.nodes if not is_lost(node)))

@@ -18,7 +18,8 @@ _COPY = "find a node that receivers accept (gitquorum hook test NAME --node N), 
 
 
 def same_hooks(statuses: Statuses) -> list[Check]:
-    targets, running = by_answer(statuses, "hook_targets"), by_answer(statuses, "hook_key")
+    targets = by_answer(statuses, "hook_targets")
+    running = by_answer(statuses, "hook_key")
     if len(targets) > 1:
         differing = "; ".join(f"{nodes}: {' '.join(listed) or 'none'}" for listed, nodes in targets.items())
         return [Check("hook_targets", "problem", differing, "set the same targets in each node.toml, and restart the nodes")]

@@ -103,11 +103,13 @@ class Doubts(threading.Thread):
         for doubt in doubts:
             doubt.first_version = doubt.first_version or version
             if doubt.pushed.new in oids:
-                doubt.outcome, doubt.settled_at = "committed", now
+                doubt.outcome = "committed"
+                doubt.settled_at = now
             elif doubt.pushed.txn and (said := self._reported_outcome(doubt.pushed.txn)):
                 doubt.outcome, doubt.settled_at = said, time.monotonic()
             elif doubt.pushed.node == self._forgotten and not doubt.pushed.txn and version >= doubt.first_version + BEYOND:
-                doubt.outcome, doubt.settled_at = "never committed", now
+                doubt.outcome = "never committed"
+                doubt.settled_at = now
 
     def end(self) -> None:
         """Tells the thread to stop watching, without waiting for it."""

@@ -230,7 +230,8 @@ def _unhealthy(target: Target, nodes: int) -> str:
 
 def _possible(targets: Sequence[Target], wanted: tuple[str, ...]) -> tuple[list[str], dict[str, str]]:
     """Returns the faults that all nodes support, and why the others are skipped. Raises if a ``wanted`` one is unsupported."""
-    kinds, skipped = [], {}
+    kinds = []
+    skipped = {}
     for kind in wanted or KINDS:
         reason = next((reason for target in targets if (reason := why_not(kind, target))), "")
         if not reason:

@@ -52,7 +52,8 @@ class Lane(threading.Thread):
         if done.fate is Fate.ACKNOWLEDGED:
             self._tip = oid
         elif done.fate is Fate.UNKNOWN:
-            self._ref, self._tip = f"refs/heads/{self._branch}-{number}", ZERO
+            self._ref = f"refs/heads/{self._branch}-{number}"
+            self._tip = ZERO
         self.pushed.append(done)
         self._on_push(done)
         return done

@@ -278,7 +278,8 @@ def _read(node: ClusterNode) -> tuple[MutableMapping[str, Holding], str]:
             after = page[-1]
             for name in page:
                 loaded = _load(db, name, node)
-                position, doubt = loaded.register.position, loaded.record.in_doubt
+                position = loaded.register.position
+                doubt = loaded.record.in_doubt
                 if position.version or doubt is not None:
                     moved = _moved(doubt) if doubt is not None else ()
                     held = Holding(position.version, position.digest, None, doubt is not None, moved)
@@ -308,7 +309,8 @@ def _is_beyond(there: Holding, kept: Holding | None) -> bool:
 
 
 def _at_risk(name: str, sources: list[Source]) -> bool:
-    kept, held = _kept(name, sources), (source.holds[name] for source in sources if name in source.holds)
+    kept = _kept(name, sources)
+    held = (source.holds[name] for source in sources if name in source.holds)
     return any(there.accepted or _is_beyond(there, kept) for there in held)
 
 

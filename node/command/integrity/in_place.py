@@ -27,7 +27,8 @@ def recovered(url: str, name: str, output: Output, *, accept_loss: bool, by_id: 
         # Release 0.3.0 lacks these fields.
         return {"reference": name, "old_state": "live", "kept_in": name, "old_copies": [], "unusable_copies": [], **answer}
 
-    report, give_up_at = step(), time.monotonic() + COPY_S
+    report = step()
+    give_up_at = time.monotonic() + COPY_S
     if report["state"] == "copying":
         output.progress(f"copying {report['reference']} between nodes")
     while report["state"] == "copying":

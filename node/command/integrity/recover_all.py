@@ -119,7 +119,8 @@ def _in_place(
     lost: Iterable[Stored], url: str, urls: Mapping[str, str], output: Output, *, accept_loss: bool
 ) -> tuple[list[dict[str, Any]], list[str]]:
     """Returns a row for each recovered repository, and the errors. One failure does not stop the others."""
-    rows, problems = [], []
+    rows = []
+    problems = []
     for each in lost:
         try:
             report = recovered(urls.get(each.source or "", url), each.id, output, accept_loss=accept_loss, by_id=True)

@@ -41,7 +41,8 @@ def repair(
         raise CommandError(f"{node.id} does not store {name}: use --node with one of {', '.join(holders)}", Exit.NOT_FOUND)
     if not yes:
         answer = get(node.url, path, TIMEOUT_S).require(f"{name} on {node.id}", Damage)
-        found, would = answer["found"], answer["would"]
+        found = answer["found"]
+        would = answer["would"]
         lines = [
             f"{name} on {node.id}: {would}",
             *(f"  {each}" for each in found),

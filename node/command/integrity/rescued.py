@@ -56,7 +56,8 @@ def rescue(
     folders = [each for node in home.load().nodes if node.config.is_file() for each in unsaved(data_dir_of(node))]
     if folders and owner is None and get(url, f"/access?name={OWNER}").body_as(AccessPage).get("records", {}).get(OWNER):
         raise CommandError(f"{OWNER} is an account or a group, and could read the pushes; choose one with --owner", Exit.USAGE)
-    found, lines = [], []
+    found = []
+    lines = []
     for folder in folders:
         refs = {_LABEL.sub("refs/", ref): oid for ref, oid in LocalRepository(folder).refs().items()}
         lacking = _lacking(folder, refs)

@@ -131,7 +131,8 @@ def _compare(url: str, name: str | None, answering: set[str], *, by_id: bool = F
     """
     replicas_of = _stored_replicas if by_id else _replicas
     listed = iter([str(repository_name(name))]) if name is not None else (repo["repo_id"] for repo in each_listed(url))
-    found, targets = dict[str, list[Replica]](), dict[str, int]()
+    found = dict[str, list[Replica]]()
+    targets = dict[str, int]()
 
     def worth_asking_again(repo: str) -> bool:
         """A busy voter may miss one query, so it is asked again. A voter whose scrub failed counts as down."""

@@ -26,7 +26,10 @@ from node.crypto.keys import KeyRefused
 from node.crypto.validity import Validity, helm_remedy
 from node.storage.files import write_private_text
 
-CA, CA_KEY, CERTIFICATE, KEY = authority.CA, authority.CA_KEY, "cert.pem", "tls.pem"
+CA = authority.CA
+CA_KEY = authority.CA_KEY
+CERTIFICATE = "cert.pem"
+KEY = "tls.pem"
 
 
 def create(*folders: Path) -> None:
@@ -52,11 +55,13 @@ def renew(home: OwnedHome, output: Output) -> None:
     config = Config.from_file(home.config)
     if release := helm_release(urlsplit(config.urls[config.me]).hostname or ""):
         raise CommandError(f"a pod cannot renew its certificate: {helm_remedy(release)}")
-    file, key = config.tls_certificate or home.folder / CERTIFICATE, config.tls_key or home.folder / KEY
+    file = config.tls_certificate or home.folder / CERTIFICATE
+    key = config.tls_key or home.folder / KEY
     if file.exists() and not _is_from_folders_ca(file):
         raise CommandError(f"{file} was not issued by the cluster's CA: ask its issuer to renew it")
     _issue(hosts := hosts_of(config), file, key)
-    validity, now = Validity.of(file), datetime.now(UTC)
+    validity = Validity.of(file)
+    now = datetime.now(UTC)
     if (found := validity.finding(now)) and found.refused:
         if validity.ends_at <= now:
             raise CommandError(f"clients will refuse the new certificate too, because {found.detail}: {found.fix}")

@@ -252,7 +252,9 @@ class _Local:
     ours = True
 
     def __init__(self, home: Home, cluster: Cluster, wanted: str) -> None:
-        self._home, self._cluster, self._wanted = home, cluster, wanted
+        self._home = home
+        self._cluster = cluster
+        self._wanted = wanted
         self._server = PrivateRabbitmq(home.broker_folder)
 
     def running(self) -> bool:
@@ -281,7 +283,9 @@ class _Docker:
     ours = True
 
     def __init__(self, home: Home, cluster: Cluster, wanted: str, image: str) -> None:
-        self._home, self._cluster, self._wanted = home, cluster, wanted
+        self._home = home
+        self._cluster = cluster
+        self._wanted = wanted
         self._container = docker.Container(home.broker_folder, image)
 
     def running(self) -> bool:

@@ -112,7 +112,8 @@ def _archive(definitions: Mapping[str, Any]) -> bytes:
     with tarfile.open(fileobj=buffer, mode="w") as archive:
         for name, text in files.items():
             entry = tarfile.TarInfo(f"etc/rabbitmq/{name}")
-            entry.size, entry.mode = len(text.encode()), 0o644
+            entry.size = len(text.encode())
+            entry.mode = 0o644
             archive.addfile(entry, BytesIO(text.encode()))
     return buffer.getvalue()
 

@@ -26,7 +26,8 @@ from node.storage.files import write_private_text
 from node.storage.node_list import load_nodes
 
 STOP_S = 30.0
-NODES_PER_TRY, RETRY_S = 5, 5.0
+NODES_PER_TRY = 5
+RETRY_S = 5.0
 MADE_BY = "gitquorum up"
 
 
@@ -76,7 +77,8 @@ def prepare(home: Home, cluster: Cluster, places: list[ClusterNode], image: str)
             "members": [*members, {"id": place.id, "url": place.url, "public_keys": [make_files(place)]}],
         }
         write_private_text(place.config, settings_toml(template | own, MADE_BY))
-    grown, added = replace(cluster, nodes=(*cluster.nodes, *places)), replace(cluster, nodes=tuple(places))
+    grown = replace(cluster, nodes=(*cluster.nodes, *places))
+    added = replace(cluster, nodes=tuple(places))
     shared_keys.complete(node.folder for node in grown.nodes)
     brokers.configure(home, added, cluster.broker)
     brokers.broker_of(home, grown, image).stop_for_new_users()

@@ -266,7 +266,8 @@ class Home:
     def _of_one_node(self) -> Cluster:
         try:
             settings = read_toml(self.config)
-            me, url = settings["node_id"], settings.get("amqp_url", "")
+            me = settings["node_id"]
+            url = settings.get("amqp_url", "")
             nodes = tuple(
                 ClusterNode(node, 0, self.folder if node == me else self.folder / node, address)
                 for node, address in self._addresses(settings).items()

@@ -46,7 +46,8 @@ def start(home: Home, cluster: Cluster) -> bool:
     """Starts the link, routes it to the current broker, and undoes all cuts. Returns whether the link had been down or cut."""
     if not cluster.regions:
         return False
-    place, was_up = files_of(home), is_up(home, cluster)
+    place = files_of(home)
+    was_up = is_up(home, cluster)
     _apply(place, replace(_settings(place), cut=frozenset(), routes=_routes(cluster)), launch=True)
     return not was_up
 
@@ -86,7 +87,8 @@ def restore(home: Home, selection: Annotated[Selection, From(Selection)], output
 def set_cut(home: Home, selection: Selection, output: Output, *, cut: bool) -> dict[str, Any]:
     """Cuts or restores the selected directions, and returns the link's state. Raises ``CommandError``."""
     with home.locked():
-        cluster, place = _with_regions(home), files_of(home)
+        cluster = _with_regions(home)
+        place = files_of(home)
         chosen = _directions(cluster, selection)
         if processes.running(place) is None:
             raise CommandError("the link is not running; start it with: gitquorum up", Exit.UNAVAILABLE)
@@ -99,9 +101,11 @@ def set_cut(home: Home, selection: Selection, output: Output, *, cut: bool) -> d
 def show(home: Home, output: Output) -> None:
     """Show the link's delay and bandwidth, and the state and traffic of each direction."""
     with home.locked():
-        cluster, place = _with_regions(home), files_of(home)
+        cluster = _with_regions(home)
+        place = files_of(home)
         _apply(place, _settings(place))  # this makes the link process save its current traffic counters
-        state, delivered = _state(home, cluster), place.state().delivered_bytes
+        state = _state(home, cluster)
+        delivered = place.state().delivered_bytes
     for each in state["directions"]:
         each["delivered_bytes"] = delivered.get(direction_name(each["from"], each["to"]), 0) if state["running"] else 0
     rows = [(each["from"], each["to"], each["state"], decimal(each["delivered_bytes"])) for each in state["directions"]]
@@ -128,7 +132,8 @@ def files_of(home: Home) -> LinkFiles:
 
 def _state(home: Home, cluster: Cluster) -> dict[str, Any]:
     place = files_of(home)
-    settings, process = _settings(place), processes.running(place)
+    settings = _settings(place)
+    process = processes.running(place)
 
     def word(source: str, destination: str) -> str:
         return "down" if process is None else "cut" if direction_name(source, destination) in settings.cut else "up"

@@ -63,7 +63,8 @@ def running(node: ClusterNode) -> psutil.Process | None:
         remembered = json.loads(node.process.read_text())
         if "command" in remembered:
             return _find(remembered["command"])
-        pid, created_at = int(remembered["pid"]), float(remembered["created_at"])
+        pid = int(remembered["pid"])
+        created_at = float(remembered["created_at"])
     except (FileNotFoundError, ValueError, KeyError, TypeError):
         return None
     return identify(pid, created_at, str(node.config))

@@ -10,7 +10,8 @@ from node.catalog.node_edits import REGION_PATTERN
 from node.client.errors import CommandError, Exit
 from node.command.local.home import SSH_ABOVE, Cluster, ClusterNode
 
-HOME_NODES, OTHER_NODES = 3, 2
+HOME_NODES = 3
+OTHER_NODES = 2
 ROUND_TRIP_MS_MAX = 10_000
 BITS_PER_S_MIN = 64_000
 ACCESS_MAX_AGE_S = 86_400

@@ -16,7 +16,8 @@ from contextlib import closing, suppress
 
 Address = tuple[str, int]
 
-PIECE_BYTES_MIN, PIECE_BYTES_MAX = 1460, 64 * 1024
+PIECE_BYTES_MIN = 1460
+PIECE_BYTES_MAX = 64 * 1024
 PIECE_S = 0.005
 """How long one chunk may occupy a slow link. Other connections have to wait meanwhile."""
 WINDOW_BYTES, WINDOW_PIECES = 4 * 1024**2, 1024
@@ -24,7 +25,8 @@ WINDOW_BYTES, WINDOW_PIECES = 4 * 1024**2, 1024
 CONNECTIONS_MAX = 1024
 CONNECT_TIMEOUT_S = 5.0
 
-_SO_ATTACH_FILTER, _SO_DETACH_FILTER = 26, 27
+_SO_ATTACH_FILTER = 26
+_SO_DETACH_FILTER = 27
 _DROP_ALL = struct.pack("HBBI", 0x06, 0, 0, 0)
 """The BPF program ``ret #0``; see socket(7)."""
 
@@ -34,7 +36,8 @@ class Relay:
 
     def __init__(self, target: Callable[[], Address], there: "Direction", back: "Direction") -> None:
         self._target = target
-        self._there, self._back = there, back
+        self._there = there
+        self._back = back
         self._connections: set[asyncio.Task[None]] = set()
         self._listener: socket.socket | None = None
         self._server: asyncio.Server | None = None

@@ -44,7 +44,8 @@ def reset(
         service.restart()
         told = "restarted; continue with: gitquorum status"
     else:
-        installation, when = nodes[0].installation, "stop all nodes, reset each, and then start them" if found else "restart it"
+        installation = nodes[0].installation
+        when = "stop all nodes, reset each, and then start them" if found else "restart it"
         told = f"to do it, {when}: {installation.advice(*(installation.start if found else installation.restart))}"
     target = f"cluster {join}" if join else "the cluster of the other nodes"
     then = "founds a new, empty cluster with the other members" if found else f"rejoins {target}"

@@ -26,7 +26,9 @@ def set_values(file: Path, values: Mapping[str, Any]) -> None:
 
 def set_members(file: Path, members: Sequence[Mapping[str, Any]]) -> None:
     """Replaces or adds these entries in the ``members`` setting. Raises ``CommandError``."""
-    names, before, text = {each["id"] for each in members}, read_toml(file), ""
+    names = {each["id"] for each in members}
+    before = read_toml(file)
+    text = ""
     with suppress(tomllib.TOMLDecodeError):
         head, *tables = _TABLE.split(read_text(file))
         kept = (each for each in tables if tomllib.loads(each).get("members", [{}])[0].get("id") not in names)

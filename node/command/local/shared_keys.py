@@ -13,7 +13,8 @@ FILES = {"hook.key": lambda: new_hook_key().decode() + "\n", "ssh.key": new_pair
 
 def complete(folders: Iterable[Path]) -> list[Path]:
     """Adds missing keys to each folder, and returns the new files. A key is generated only if no other folder has a copy."""
-    folders, made = [folder for folder in folders if folder.is_dir()], []
+    folders = [folder for folder in folders if folder.is_dir()]
+    made = []
     for file, new in FILES.items():
         paths = [folder / file for folder in folders]
         source = next((path for path in paths if path.exists()), None)

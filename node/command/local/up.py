@@ -172,7 +172,8 @@ def _check_regions(home: Home, options: UpOptions, counts: dict[str, int]) -> No
 
 def _find_or_make(home: Home, options: UpOptions, counts: dict[str, int], output: Output) -> Cluster:
     if not home.exists:
-        nodes, base_port = sum(counts.values()) or options.nodes or 3, options.base_port or PORT
+        nodes = sum(counts.values()) or options.nodes or 3
+        base_port = options.base_port or PORT
         check_numbers(nodes, base_port)
         numbers = range(1, nodes + 1)
         check_ports([home.local_node(f"node-{number}", base_port + port_offset(number)) for number in numbers], OTHER_PORTS)
@@ -269,7 +270,8 @@ def _slowdown(nodes: tuple[ClusterNode, ...]) -> float:
 
 def _wait_listed(nodes: tuple[ClusterNode, ...], timeout_s: float) -> None:
     """Waits until a new cluster has written its node list and its repository list. Writing them requires all nodes."""
-    node, began_at = nodes[0], time.monotonic()
+    node = nodes[0]
+    began_at = time.monotonic()
     while _is_founding(node):
         waited_s = time.monotonic() - began_at
         if waited_s >= timeout_s and (waited_s >= TIMEOUTS_MAX * timeout_s or not all(map(processes.running, nodes))):
@@ -317,7 +319,8 @@ def wait_ready(nodes: tuple[ClusterNode, ...], timeout_s: float, probe: str = WR
         CommandError: FAILED with the last log line of a node that exited; UNAVAILABLE if it takes too long.
     """
     began_at = news_at = time.monotonic()
-    waiting, seen = {node.id: node for node in nodes}, set[tuple[str, str | None]]()
+    waiting = {node.id: node for node in nodes}
+    seen = set[tuple[str, str | None]]()
     reasons: dict[str, str] = {}
     while waiting:
         asked = list(waiting.values())

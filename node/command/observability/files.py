@@ -44,7 +44,8 @@ class Folder:
                 self.notes.append(f"kept {self.path / name}, which differs from this version's; to get that, remove the file")
 
     def add_alertmanager(self, name: str, receiver: Receiver | None) -> None:
-        path, plain = self._checked(name), shipped("alertmanager.yml")
+        path = self._checked(name)
+        plain = shipped("alertmanager.yml")
         wanted = plain + (receiver.lines if receiver else "")
         there = read_text(path) if path.exists() else None
         if there in (None, plain) and there != wanted:

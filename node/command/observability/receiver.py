@@ -60,7 +60,8 @@ def _list_items(text: str) -> list[str]:
     """Splits the YAML list of mappings with which ``text`` begins."""
     if first := re.match(r"\s*\n( *)-\s", text):
         return re.split(rf"(?m)^{first[1]}-\s", text)
-    items, depth = [""], 0
+    items = [""]
+    depth = 0
     for part in re.split(r"([{}])", text):
         depth += (part == "{") - (part == "}")
         items[-1] += part
@@ -81,7 +82,8 @@ def _mail(address: str, smtp: str | None, password: str | None) -> Receiver:
     server = _SERVER.fullmatch(smtp or "")
     if server is None or not 0 < int(server["port"]) < 65_536 or ":" in (server["user"] or ""):
         raise CommandError("alerts by e-mail need a mail server: --smtp HOST:PORT, or --smtp USER@HOST:PORT", Exit.USAGE)
-    user, host = server["user"], server["host"]
+    user = server["user"]
+    host = server["host"]
     settings: dict[str, str | bool] = {
         "to": address,
         "from": user if user and _ADDRESS.fullmatch(user) else address,

@@ -90,7 +90,8 @@ def _ca_file(url: str, given: Path | None, fingerprint: str | None) -> AbstractC
 
 def whoami(url: NodeUrl, output: Output) -> None:
     """Show your account and token, and the cluster that commands use."""
-    own, used = authorization(url, own=True), authorization(url)
+    own = authorization(url, own=True)
+    used = authorization(url)
     answer = request(url, "GET", "/whoami", headers=own)
     who = answer.require(url, WhoAmI)
     if "name" not in who:

@@ -48,7 +48,8 @@ def _total(kind: str, moves: Sequence[Move]) -> dict[str, Any]:
 
 def _left(kind: str, count: int, uncounted_in: Sequence[str]) -> str:
     plural = kind.replace("_", " ")
-    told, unknown = counted(count, plural.removesuffix("s")), counted(len(uncounted_in), "repository", "repositories")
+    told = counted(count, plural.removesuffix("s"))
+    unknown = counted(len(uncounted_in), "repository", "repositories")
     return f"{told if count else plural} (cannot be counted in {unknown})" if uncounted_in else told
 
 

@@ -48,7 +48,8 @@ def mirror(
         return
     repository = repository_name(name)
     target = folder or Path(f"{repository.name}.git")
-    copy, headers = LocalRepository(target), {**authorization(url), **(LOCAL if local else {})}
+    copy = LocalRepository(target)
+    headers = {**authorization(url), **(LOCAL if local else {})}
     given = [("http.extraHeader", f"{header}: {value}") for header, value in headers.items()] + trust.git_settings(url)
     source = Remote(clone_url(url, str(repository)), given)
     if new := not target.exists() or (target.is_dir() and not any(target.iterdir())):
@@ -85,7 +86,8 @@ def _follow(copy: LocalRepository, url: str, repository: Repository) -> None:
 def _follow_format(copy: LocalRepository, repository: Repository) -> None:
     """Switches an empty mirror to the repository's object format (set by the first push). Raises ``CommandError`` if the
     mirror has objects of another format."""
-    present, object_format = copy.object_format(), format_in(repository)
+    present = copy.object_format()
+    object_format = format_in(repository)
     if copy.packed_bytes() or any(copy.path.glob("objects/??/*")):
         if present is object_format:
             return

@@ -35,7 +35,8 @@ def download_all(
     url: str, name: str, headers: Mapping[str, str], wanted: Sequence[Pointer], storage: Path, output: Output
 ) -> dict[str, Lack]:
     """Downloads the available files, and returns an error for each missing file. Raises ``CommandError``, ``NodeSilent``."""
-    lacking, progress = {}, Progress(output, PROGRESS_S)
+    lacking = {}
+    progress = Progress(output, PROGRESS_S)
     with ThreadPoolExecutor(DOWNLOADS_MAX) as pool:
         reasons = pool.map(lambda pointer: _download(url, name, headers, pointer, storage), wanted)
         try:
@@ -78,7 +79,8 @@ def _download(url: str, name: str, headers: Mapping[str, str], pointer: Pointer,
 def _save(blocks: Iterable[bytes], file: Path) -> Lack | None:
     """Verifies the file before renaming it into place, so that an interrupted download never counts as saved."""
     file.parent.mkdir(parents=True, exist_ok=True)
-    partial, digest = file.with_suffix(".partial"), hashlib.sha256()
+    partial = file.with_suffix(".partial")
+    digest = hashlib.sha256()
     try:
         with partial.open("wb") as saved:
             for block in blocks:

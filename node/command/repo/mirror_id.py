@@ -41,7 +41,8 @@ def mirror_id(url: str, repository: str, folder: Path | None, output: Output, *,
         for each in pointers_in(copy, copy.refs().values())
         if not each.file_in(target / "lfs").exists()
     }
-    result, summary = {"id": name.key, "folder": str(target), "new": True}, f"mirrored --id {repository}: {target}"
+    result = {"id": name.key, "folder": str(target), "new": True}
+    summary = f"mirrored --id {repository}: {target}"
     report(result, summary, lacking, output, accepted=missing_files)
     if command := unfinished_command(register):
         raise CommandError(f"{target} is incomplete, because '{command}' has not finished writing {repository}")

@@ -61,7 +61,9 @@ def _show(url: str, name: str, output: Output) -> None:
 
 
 def _show_all(url: str, output: Output) -> None:
-    lacking, failures, searched = [], [], 0
+    lacking = []
+    failures = []
+    searched = 0
     with output.waiting("searching the repositories for pointers …"):
         for repository in each_listed(url):
             try:

@@ -19,7 +19,8 @@ from node.common.text.printable import printable
 
 TRASH = "/-/trash"
 LIST_COMMAND = "gitquorum repo trash"
-PAGE, SHOWN_MAX = 1000, 10
+PAGE = 1000
+SHOWN_MAX = 10
 WRITE_S = 60.0
 """This timeout is long because a cluster's first rename or similar write also builds the whole repository list."""
 ALSO_DELETED = (
@@ -41,8 +42,10 @@ def rename(
     client_url: ClientUrl = "",
 ) -> None:
     """Rename a repository, or transfer it. The old name keeps working until another repository takes it."""
-    old, wanted = repository_name(name), repository_name(new)
-    asked, last = {"to": new, "keep_access": keep_access}, repository_name(present_name(url, name))
+    old = repository_name(name)
+    wanted = repository_name(new)
+    asked = {"to": new, "keep_access": keep_access}
+    last = repository_name(present_name(url, name))
     answer = write(url, "POST", f"{path_of(old)}/rename", asked, check_with=f"gitquorum repo show {new}", timeout_s=WRITE_S)
     body = settled(answer, f"{name} was not renamed", Named)
     lines = [f"renamed {name} to {new}", f"update clones with: git remote set-url origin {clone_url(client_url or url, new)}"]
@@ -77,7 +80,8 @@ def trash(
     for page in _trash_pages(url):
         if rows := [_trash_row(each) for each in page["repositories"]]:
             shown = table(("repository", "id", "deleted (UTC)", "by", "kept until"), rows)
-            shown.show_header, is_empty = is_empty, False
+            shown.show_header = is_empty
+            is_empty = False
             output.result(None, shown)
     if is_empty:
         output.result(None, f"the trash is empty; {_policy(page['days'])}")

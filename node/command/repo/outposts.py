@@ -92,7 +92,8 @@ def table_of(outposts: Sequence[OutpostInfo]) -> Table:
 
 def conflicts(url: NodeUrl, name: RepoName, output: Output) -> None:
     """List the ref values overridden in conflicts between home and an outpost, and show the commands to merge them."""
-    path, failed = f"{path_of(repository_name(name))}/conflicts", f"the conflicts of {name} cannot be listed"
+    path = f"{path_of(repository_name(name))}/conflicts"
+    failed = f"the conflicts of {name} cannot be listed"
     found = [each for page in get_pages(url, path, failed, ConflictPage, _LATER_PAGES) for each in page["conflicts"]]
     lines = [line for each in found for line in (each["name"], *(f"  {command}" for command in _commands(each)))]
     heading = f"{name} has {counted(len(found), 'conflict')}. To merge one, check out its branch and run:"
@@ -104,7 +105,9 @@ def conflicts(url: NodeUrl, name: RepoName, output: Output) -> None:
 
 def _commands(conflict: Conflict) -> list[str]:
     """Returns git commands that resolve a conflict. Only branches are merged. The clone may come from home or the outpost."""
-    git, kept, ref = ("git", *_AT_HOME) if conflict["held"] else ("git",), conflict["name"], conflict["ref"] or ""
+    git = ("git", *_AT_HOME) if conflict["held"] else ("git",)
+    kept = conflict["name"]
+    ref = conflict["ref"] or ""
     if not ref.startswith("refs/heads/"):
         return [join((*git, "fetch", "origin", kept)), join((*git, "push", "origin", f":{kept}"))]
     if not conflict.get("ref_exists", True):  # pulling a deleted branch would fail, and the push would recreate it from HEAD
@@ -128,7 +131,8 @@ def _state(outpost: OutpostInfo) -> str:
 def _wait(
     url: str, name: str, region: str, body: OutpostPage, done: Callable[[OutpostInfo | None], bool]
 ) -> OutpostInfo | None:
-    until, outposts = time.monotonic() + WAIT_S, body["outposts"]
+    until = time.monotonic() + WAIT_S
+    outposts = body["outposts"]
     while not done(found := next((each for each in outposts if each["region"] == region), None)) and time.monotonic() < until:
         time.sleep(POLL_S)
         outposts = listed(url, _path(name), f"the change is recorded, but {name} cannot be read")

@@ -96,7 +96,8 @@ def show(url: NodeUrl, name: RepoName, output: Output) -> None:
     plain = {key: value for key, value in found.items() if not isinstance(value, dict | list)}
     if (answer := get(url, path_of(repository) + "/missing-files?limit=1")).ok:  # nodes up to 0.3.0 lack this route
         missing = answer.body_as(MissingFilePage)
-        count, complete = missing["count"], missing["complete"]
+        count = missing["count"]
+        complete = missing["complete"]
         body |= {"large_files_missing": count if complete else None, "large_files_lost": missing["accepted"]}
         if count or not complete:
             plain["large_files_missing"] = (

@@ -163,7 +163,8 @@ def _check_deleted(preview: SweepPreview, deleted: int | None, *, orphans: bool)
 
 
 def _ended(url: str, path: str, name: str, wait_s: float, progress: Callable[[int], None]) -> SweepState | None:
-    began_at, shown_bytes = time.monotonic(), 0
+    began_at = time.monotonic()
+    shown_bytes = 0
     while (spent_s := time.monotonic() - began_at) < wait_s:
         time.sleep(min(max(POLL_S, spent_s / 10), POLL_S_MAX, wait_s - spent_s))
         with suppress(NodeSilent):  # the node may be restarting

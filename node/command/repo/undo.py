@@ -53,21 +53,25 @@ def restore_ref(
 ) -> Mapping[str, object]:
     """Restore a deleted or overwritten branch or tag. The same protection rules apply as for a push."""
     latest = _latest(url, name, ref)
-    ref, check_with = latest["ref"], f"gitquorum repo reflog {name} {quote(latest['ref'])}"
+    ref = latest["ref"]
+    check_with = f"gitquorum repo reflog {name} {quote(latest['ref'])}"
     entry = next((each for each in _entries(url, name, ref, before or latest["version"]) if each["old"]), None)
     if entry is None or entry["old"] is None or before not in (None, entry["version"]):
         when = f"in version {before}" if before else "since it was created"
         raise CommandError(f"{ref} was not moved or deleted {when}; see: {check_with}", Exit.NOT_FOUND)
-    current, wanted = latest["new"], entry["old"]
+    current = latest["new"]
+    wanted = entry["old"]
     if as_:
-        ref, current = as_ if as_.startswith("refs/") else f"refs/{ref.split('/')[1]}/{as_}", None
+        ref = as_ if as_.startswith("refs/") else f"refs/{ref.split('/')[1]}/{as_}"
+        current = None
     if current == wanted:
         unchanged = {"repo_id": name, "ref": ref, "old": current, "new": wanted}
         output.result(unchanged, f"{ref} already points to {wanted[:10]}")
         return unchanged
     if current:
         confirm(f"Move {ref} from {current[:10]} back to {wanted[:10]}, like a force push?")
-    path, body = f"{path_of(repository_name(name))}/restore-ref", {"ref": ref, "to": wanted, "expected": current}
+    path = f"{path_of(repository_name(name))}/restore-ref"
+    body = {"ref": ref, "to": wanted, "expected": current}
     result = settled(
         write(url, "POST", path, body, check_with=check_with, timeout_s=RESTORE_TIMEOUT_S), "nothing was restored", RefRestored
     )

@@ -43,7 +43,8 @@ _EXEC = {"compose": "docker compose exec node-1", "helm": "kubectl exec POD --"}
 
 def describe(kind: Kind, keys: Sequence[SharedKey], survey: Survey, files: Sequence[Path]) -> tuple[dict[str, Any], list[str]]:
     """Describes the affected hooks or clients, as JSON fields and as text. Their list is ``None`` if no node can supply it."""
-    name, rotating = "hooks" if kind == "hook" else "clients", len(keys) > 1
+    name = "hooks" if kind == "hook" else "clients"
+    rotating = len(keys) > 1
     lines = [(_DURING if rotating else _AFTER)[kind].format(file=files[0] if files else "a node's ca.pem")]
     try:
         if not survey.urls:

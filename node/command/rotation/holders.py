@@ -74,7 +74,8 @@ def _of_nodes(home: Home) -> Survey:
     if not configs:
         raise CommandError(f"{home.folder} contains no current cluster member: run this command on another node's machine")
     here = {place.id: _here(place.id, KeyFiles.of(config)) for place, config in configs.items()}
-    urls, reason = [place.url for place in configs], ""
+    urls = [place.url for place in configs]
+    reason = ""
     if home.exists and members == here.keys():  # all nodes are on this machine
         return Survey(list(here.values()), urls=urls)
     for place, config in configs.items():

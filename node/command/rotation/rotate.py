@@ -93,8 +93,10 @@ class Rotation:
     """One run of the command. The constructor and all methods raise ``CommandError``."""
 
     def __init__(self, kind: Kind, home: Home, output: Output) -> None:
-        self._kind, self._output = kind, output
-        self._title, self._command = TITLES[kind], f"gitquorum {kind} rotate"
+        self._kind = kind
+        self._output = output
+        self._title = TITLES[kind]
+        self._command = f"gitquorum {kind} rotate"
         self._survey = survey(home)
         self._progress = KeyState.of(kind, self._survey.holders)
         self._holders = [each for each in self._survey.holders if kind in each.holdings]
@@ -114,7 +116,8 @@ class Rotation:
 
     def finish(self) -> None:
         """Drops the old key, but only if every member is known to have the new one."""
-        progress, again = self._checked(), f"{self._command} --finish"
+        progress = self._checked()
+        again = f"{self._command} --finish"
         if self._survey.silent:
             raise CommandError(
                 f"cannot drop the old {self._title}: some nodes may lack the new one.\n{_listed(self._survey.silent)}\n"
@@ -137,12 +140,14 @@ class Rotation:
         if has_one and not confirm(f"Replace the {self._title}? {followers.LOCKED_OUT[self._kind]}"):
             raise CommandError(f"the {self._title} is unchanged")
         present = (key for each in self._progress.holdings.values() for key in each.keys)
-        key, again = new_key(self._kind, present), self._copy_command(self._holders[0].name)
+        key = new_key(self._kind, present)
+        again = self._copy_command(self._holders[0].name)
         self._apply((key,), self._progress.holdings, f"the {self._title} is new ({key.fingerprint})", again)
 
     def copy_from(self, name: str) -> None:
         """Copies the keys of the node ``name`` to every node."""
-        holdings, silent = self._progress.holdings, self._survey.silent
+        holdings = self._progress.holdings
+        silent = self._survey.silent
         source = name if name in holdings or name in silent else f"node-{name}"
         if source in silent:
             raise CommandError(f"{source}: {silent[source]}", Exit.UNAVAILABLE)
@@ -154,7 +159,8 @@ class Rotation:
         self._apply(right.keys, nodes, f"the {self._title} of {source} is copied", self._copy_command(source))
 
     def _checked(self) -> KeyState:
-        progress, copy = self._progress, f"{self._command} --copy-from NODE"
+        progress = self._progress
+        copy = f"{self._command} --copy-from NODE"
         if damaged := {node: each.damage for node, each in progress.holdings.items() if each.damage}:
             raise CommandError(f"a key file cannot be used.\n{_listed(damaged)}\nRepair it, or overwrite it with: {copy}")
         if not progress.keys:

@@ -57,9 +57,12 @@ def _installation(had_node: bool) -> list[Check]:
 
 
 def _address(plan: Plan) -> list[Check]:
-    parts, listen = urlsplit(plan.url), listen_host(plan.url)
-    host, port = parts.hostname or "", parts.port or (443 if parts.scheme == "https" else 80)
-    joins, ports = isinstance(plan, Joining), [_port(listen, port)]
+    parts = urlsplit(plan.url)
+    listen = listen_host(plan.url)
+    host = parts.hostname or ""
+    port = parts.port or (443 if parts.scheme == "https" else 80)
+    joins = isinstance(plan, Joining)
+    ports = [_port(listen, port)]
     if plan.ssh_port:  # the holder may be sshd, which the operator must not be told to stop
         advice = "move that program to another port: the cluster uses this one for SSH"
         ports.append(_port(listen, plan.ssh_port, advice if joins else "choose another port with --ssh-port"))
@@ -115,7 +118,8 @@ def _clock() -> Check:
 
 def _inviter(plan: Joining) -> list[Check]:
     """Compares the clocks, and checks the invitation's age. The answer is not signed, but the inviter checks both again."""
-    url, expires_at_s = plan.invitation.inviter_url, plan.invitation.expires_at_s
+    url = plan.invitation.inviter_url
+    expires_at_s = plan.invitation.expires_at_s
     try:
         with closing(Connection(url, TIMEOUT_S, verify=False)) as connection, connection.request("GET", "/livez", {}) as answer:
             now_s = parsedate_to_datetime(answer.headers.get("Date", "")).timestamp()
@@ -135,7 +139,8 @@ def _inviter(plan: Joining) -> list[Check]:
 
 def _broker(url: str, plan: Founding, tls: ssl.SSLContext | None) -> Check:
     parts = urlsplit(url)
-    user, vhost = unquote(parts.username or ""), unquote(parts.path[1:]) or "/"
+    user = unquote(parts.username or "")
+    vhost = unquote(parts.path[1:]) or "/"
     permit = shlex.join(("rabbitmqctl", "set_permissions", "-p", vhost, user, *["^gitquorum"] * 3))
     fixes = {
         Obstacle.CONNECTION: "check the name, the firewall, and on the broker: rabbitmq-diagnostics listeners",

@@ -49,7 +49,8 @@ def set_public_url(
         host = canonical_host(parts.hostname or "")
         values = {"public_url": url, "host_names": list(dict.fromkeys((*before.host_names, host)))}
         config = Config(**before.model_dump() | values)
-        own_ca, covered = authority.in_use(home.folder), _covers(config.tls_certificate, host)
+        own_ca = authority.in_use(home.folder)
+        covered = _covers(config.tls_certificate, host)
     steps = [f"use {url} instead of {before.client_url} in links, clone URLs and sign-ins; the node's own name keeps working"]
     steps += [f"issue a certificate that covers {host}"] * (own_ca and not covered)
     steps += [f"need {url} as a redirect URL at each issuer"] * any(each.client_id for each in config.issuers)
@@ -83,7 +84,8 @@ def install_certificate(
 ) -> None:
     """Give this machine's node a certificate from another CA. Run it as root, or as certbot's --deploy-hook."""
     with as_owner_of(home.folder):
-        config, own_ca = Config.from_file(home.config), authority.in_use(home.folder)
+        config = Config.from_file(home.config)
+        own_ca = authority.in_use(home.folder)
     own_url = config.urls[config.me]
     ends_at = _checked(source, urlsplit(own_url).hostname or "")
     files = {authority.KEY: (source / PRIVATE_KEY).read_bytes(), authority.CERTIFICATE: (source / CHAIN).read_bytes()}

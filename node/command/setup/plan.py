@@ -140,7 +140,8 @@ def plan_of(given: SetupOptions, shared: Welcome | None = None) -> Plan | None:
         raise CommandError("SSH needs a port of its own; choose one with --ssh-port", Exit.USAGE)
     members = saved.get("members", ())
     name = next((each["id"] for each in members if node_url(each["url"]) == url), members[0]["id"] if members else FOUNDER)
-    broker, backup = (_broker(given.broker, url), _broker_ca(given)), given.restore and given.restore.resolve()
+    broker = (_broker(given.broker, url), _broker_ca(given))
+    backup = given.restore and given.restore.resolve()
     return Founding(checked_url(url), admin, cluster, ssh_port, *broker, name, backup, given.number, shared)
 
 

@@ -24,7 +24,8 @@ class StepOutput(Output):
 
 def restore_backup(node: ClusterNode, record: Record) -> CommandError | None:
     """Returns the error instead of raising it, because what was restored needs its copies in any case."""
-    path, number = record.arguments["--restore"], int(record.arguments["--number"] or 0) or None
+    path = record.arguments["--restore"]
+    number = int(record.arguments["--number"] or 0) or None
     try:
         restore(node.url, Path(path), StepOutput(), number=number)
     except CommandError as error:

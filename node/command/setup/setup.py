@@ -94,7 +94,8 @@ def _starts_over(home: MachineNode, plan: Plan) -> bool:
     """Whether ``--force`` has a node to put aside. A rerun of the command that made the node continues instead."""
     if folder.is_free(home.folder):
         return False
-    earlier, (standing, peers) = folder.earlier_run(home.folder, plan), former.standings(home)
+    earlier = folder.earlier_run(home.folder, plan)
+    standing, peers = former.standings(home)
     if earlier and (isinstance(plan, Joining) or not earlier.finished or standing not in ("new", "rejoining")):
         return False
     if peers and not (isinstance(plan, Joining) and plan.node_id == folder.own_node(home.folder).id):

@@ -29,10 +29,12 @@ EXAMPLE = "web"
 def summarize(node: ClusterNode, record: Record, notes: list[str], output: Output, invited: list[Invited]) -> None:
     """The token is made last and printed at once. If a run ends between the two, the next run replaces the token."""
     listed = survey(node.url)
-    nodes, copies = listed["nodes"], copies_of(listed)
+    nodes = listed["nodes"]
+    copies = copies_of(listed)
     peers = [each["url"] for each in nodes if each["state"] == "active" and each["reachable"] and each["node_id"] != node.id]
     urls = [node.url, *peers]  # login fetches the CA from the first, and a peer's release may be too old for that
-    admin, fingerprint = record.arguments.get("--admin") or _first_admin(node.url), _fingerprint(node)
+    admin = record.arguments.get("--admin") or _first_admin(node.url)
+    fingerprint = _fingerprint(node)
     ssh = get(node.url, "/-/ssh").body_as(Ssh).get("url")
     result = {
         "node_id": node.id,

@@ -28,11 +28,13 @@ def uninstall(
 ) -> None:
     """Remove the service and the program from this machine. The data stays, and make install and setup bring the node back."""
     service.check_root()
-    home, program = MachineNode(), system_path(PROGRAM).parents[1]
+    home = MachineNode()
+    program = system_path(PROGRAM).parents[1]
     with service.alone():
         with as_owner_of(home.folder):
             use_folder(context, home, named=True)
-            peers, stored = former.standings(home, trust_list=True)[1], former.repositories_in(home.folder)
+            peers = former.standings(home, trust_list=True)[1]
+            stored = former.repositories_in(home.folder)
         steps = ["stop the node and its nightly backup, and remove their units", f"remove the program in {program}"]
         if home.folder.exists():
             steps.append(f"{'permanently delete' if purge else 'keep'} {home.folder}, with the node's keys and {stored}")

@@ -80,7 +80,9 @@ def _rejoin(home: Home, node: ClusterNode, sources: Sequence[str], output: Outpu
 def _wait(node: ClusterNode, obstacle: Callable[[], str], timeout_s: float, output: Output) -> str:
     """Polls until there is no obstacle. Returns the last one if the time runs out."""
     began_at = since = time.monotonic()
-    restarts, last, shown = service.restarts(), "", set[str]()
+    restarts = service.restarts()
+    last = ""
+    shown = set[str]()
     while True:
         try:
             with as_owner_of(node.folder):
@@ -92,7 +94,8 @@ def _wait(node: ClusterNode, obstacle: Callable[[], str], timeout_s: float, outp
         if service.restarts() - restarts >= RESTARTS_MAX:
             raise CommandError(f"{node.id} exits after each start. See why with: {service.LOG}. Then run: gitquorum setup")
         if reason != last:
-            last, since = reason, now
+            last = reason
+            since = now
         elif now - since >= QUIET_S and reason not in shown:
             shown.add(reason)
             output.progress(f"still waiting: {reason}")

@@ -55,7 +55,8 @@ def installation_of(node: str, url: str) -> Installation:
 
 
 def local(node: str) -> Installation:
-    start, kill = f"gitquorum start {node}", f"gitquorum kill {node}"
+    start = f"gitquorum start {node}"
+    kill = f"gitquorum kill {node}"
     edit = _editor(f".gitquorum/{node}/node.toml")
     return Installation("local", "", (start,), (kill,), (kill, start), f"gitquorum logs --node {node}", edit)
 
@@ -69,19 +70,19 @@ def systemd(host: str = "") -> Installation:
 
 def _compose(node: str) -> Installation:
     start, stop, restart = ((f"docker compose {verb} {node}",) for verb in ("up -d", "stop", "restart"))
-    logs, edit = f"docker compose logs {node}", _editor(f".gitquorum-compose/{node}/node.toml")
+    logs = f"docker compose logs {node}"
+    edit = _editor(f".gitquorum-compose/{node}/node.toml")
     return Installation("compose", "beside compose.yaml", start, stop, restart, logs, edit, f"docker compose exec {node} ")
 
 
 def _kubernetes(pod: str, release: str, namespace: str) -> Installation:
     """The StatefulSet replaces a deleted pod. A single pod cannot be stopped, so ``stop`` stops all of them."""
     kubectl = f"kubectl -n {namespace}"
-    replace, stop = (
-        (f"{kubectl} delete --ignore-not-found pod/{pod}",),
-        (f"{kubectl} scale statefulset/{release} --replicas 0",),
-    )
+    replace = (f"{kubectl} delete --ignore-not-found pod/{pod}",)
+    stop = (f"{kubectl} scale statefulset/{release} --replicas 0",)
     edit = f"helm -n {namespace} upgrade {release} ./chart --reuse-values --set-file extraConfig=FILE"
-    logs, prefix = f"{kubectl} logs {pod}", f"{kubectl} exec {pod} -- "
+    logs = f"{kubectl} logs {pod}"
+    prefix = f"{kubectl} exec {pod} -- "
     machine = f"{kubectl} get pod {pod} -o jsonpath='{{.spec.nodeName}}'"
     zone = rf"kubectl get node $({machine}) -o jsonpath='{{.metadata.labels.topology\.kubernetes\.io/zone}}'"
     return Installation("kubernetes", "with access to Kubernetes", replace, stop, replace, logs, edit, prefix, zone)

@@ -2,7 +2,8 @@
 
 import socket
 
-ALL, ALL_IPV4 = "::", "0.0.0.0"
+ALL = "::"
+ALL_IPV4 = "0.0.0.0"
 
 
 def open_listener(host: str, port: int, backlog: int | None = None) -> socket.socket:

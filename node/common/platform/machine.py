@@ -55,7 +55,8 @@ class Sampler:
         self._task = asyncio.create_task(Supervisor(SystemClock()).run("the load sampler", self._run), name="health-sampler")
 
     async def stop(self) -> None:
-        task, self._task = self._task, None
+        task = self._task
+        self._task = None
         if task is not None:
             task.cancel()
             await asyncio.gather(task, return_exceptions=True)

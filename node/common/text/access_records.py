@@ -21,14 +21,16 @@ def words(before: Mapping[str, Any] | None, after: Mapping[str, Any] | None) -> 
         return
     if before is None or before.get("kind") == "removed":
         yield f"added a {after['kind']}" if "kind" in after else "first settings"
-    old, new = _settings(before or {}), _settings(after)
+    old = _settings(before or {})
+    new = _settings(after)
     for name in sorted(old.keys() | new.keys()):
         if name not in new:
             yield f"{name}: {_text(old[name])} → none"
         elif name not in old:
             yield f"{name}: {_text(new[name])}"
         elif old[name] != new[name]:
-            was, now = _text(old[name]), _text(new[name])
+            was = _text(old[name])
+            now = _text(new[name])
             yield f"{name}: a new secret" if was == now else f"{name}: {was} → {now}"
 
 

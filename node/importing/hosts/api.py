@@ -43,7 +43,8 @@ WAIT_S_MAX = 3700.0
 AFTER_ERROR, AFTER_LIMIT = Backoff(1.0, WAIT_S_MAX), Backoff(60.0, WAIT_S_MAX)
 """The waits after a server error, and after a rate limit that has no reset time. GitHub recommends a minute for the latter."""
 MESSAGE_LENGTH_MAX = 300
-ANSWER_BYTES_MAX, REFS_BYTES_MAX = 64 * 1024**2, 1000
+ANSWER_BYTES_MAX = 64 * 1024**2
+REFS_BYTES_MAX = 1000
 REDIRECTS = (301, 302, 303, 307, 308)
 
 Item = TypeVar("Item")
@@ -100,7 +101,9 @@ class SourceApi:
     """A thread-safe API client. Setting the ``stopping`` event makes any wait raise ``KeyboardInterrupt``."""
 
     def __init__(self, token: str, reporter: Reporter, stopping: threading.Event) -> None:
-        self.token, self._reporter, self._stopping = token, reporter, stopping
+        self.token = token
+        self._reporter = reporter
+        self._stopping = stopping
 
     @property
     def authorization(self) -> dict[str, str]:
@@ -118,7 +121,8 @@ class SourceApi:
     def items(self, first: Response, shape: type[Item], what: str) -> Iterator[Item]:
         """Yields the items of the first page and of all later pages. An empty page is not the end, because Gitea filters after
         paging."""
-        page, seen = first, {first.url}
+        page = first
+        seen = {first.url}
         while page.status == 200:
             yield from page.decoded(list[shape], f"a list of {what}")  # type: ignore[valid-type]
             if (link := next_page(", ".join(page.headers.get_all("Link", [])))) is None:
@@ -156,7 +160,8 @@ class SourceApi:
             else:
                 if (asked_s := wait_for(response, tried)) is None or (is_final and is_final(response)):
                     return response
-                problem, wait_s = str(response.refusal()), asked_s
+                problem = str(response.refusal())
+                wait_s = asked_s
             if tried == TRIES - 1 or wait_s > WAIT_S_MAX:
                 break
             self.pause(problem, wait_s)

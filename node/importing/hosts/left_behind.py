@@ -19,7 +19,8 @@ class _Search(Struct):
 
 
 def count(api: SourceApi, host: Host, move: Move) -> None:
-    hosted, url = move.hosted, host.api_url(move.hosted.path)
+    hosted = move.hosted
+    url = host.api_url(move.hosted.path)
     issues: int | None = 0
     pulls: int | None = 0
     if host.product == GITLAB:

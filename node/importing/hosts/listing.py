@@ -14,7 +14,9 @@ from node.client.urls import node_url
 from node.importing.hosts.api import TOKEN_VARIABLE, SourceApi
 from node.importing.hosts.hosted import HostedRepository
 
-GITHUB, GITEA, GITLAB = "GitHub", "Gitea", "GitLab"
+GITHUB = "GitHub"
+GITEA = "Gitea"
+GITLAB = "GitLab"
 SEGMENTS_MAX = 24
 """GitLab allows 20 levels of subgroups."""
 
@@ -61,7 +63,8 @@ def hosts_for(source: str) -> list[Host]:
         raise usage from None
     if "@" in source:
         raise CommandError(f"{usage}, without a user name; put the token into {TOKEN_VARIABLE}", Exit.USAGE)
-    origin, path = f"{parts.scheme}://{parts.netloc}", [each for each in parts.path.split("/") if each]
+    origin = f"{parts.scheme}://{parts.netloc}"
+    path = [each for each in parts.path.split("/") if each]
     if not 0 < len(path) <= SEGMENTS_MAX or source.startswith(("/", ".")):
         raise usage
     if (domain := parts.netloc.removeprefix("www.")) == "github.com" or domain.endswith(".ghe.com"):
@@ -70,7 +73,8 @@ def hosts_for(source: str) -> list[Host]:
         return [Host(GITHUB, f"https://{domain}", f"https://api.{domain}", unquote(path[len(path) > 1]))]
     hosts = []
     for length in range(len(path)):
-        web, owner = "/".join([origin, *path[:length]]), unquote("/".join(path[length:]))
+        web = "/".join([origin, *path[:length]])
+        owner = unquote("/".join(path[length:]))
         if "/" not in owner:
             hosts += [Host(GITEA, web, f"{web}/api/v1", owner), Host(GITHUB, web, f"{web}/api/v3", owner)]
         hosts.append(Host(GITLAB, web, f"{web}/api/v4", owner.removeprefix("groups/")))

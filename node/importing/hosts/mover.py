@@ -47,8 +47,13 @@ class Mover:
         *,
         with_settings: bool,
     ) -> None:
-        self._url, self._wanted, self._host, self._api = url, wanted, host, api
-        self._reporter, self._stopping, self.with_settings = reporter, stopping, with_settings
+        self._url = url
+        self._wanted = wanted
+        self._host = host
+        self._api = api
+        self._reporter = reporter
+        self._stopping = stopping
+        self.with_settings = with_settings
         self._copiers: dict[str, Copier] = {}
         self.saw_drafts = False
         """Whether the source has shown the token any draft release."""
@@ -141,9 +146,12 @@ class Mover:
         )
         listing = Remote(move.source, self._wanted.git_settings, quiet=True, retry=partial(self._retry, move)).listing()
         selected = select(listing, found.get("limits", {}).get("level", LOWEST), skip_invalid=self._wanted.skip_invalid_refs)
-        there, here = {str(recovered_ref(ref)): oid for ref, oid in selected.refs.items()}, refs_of(self._url, move.name)
+        there = {str(recovered_ref(ref)): oid for ref, oid in selected.refs.items()}
+        here = refs_of(self._url, move.name)
         differing = sorted(ref for ref, oid in there.items() if here.get(ref) != oid)
-        only_here, files, missing = sorted(here.keys() - there.keys()), move.report.large_files, move.report.missing_files
+        only_here = sorted(here.keys() - there.keys())
+        files = move.report.large_files
+        missing = move.report.missing_files
         move.comparison = {
             "refs": {
                 "source": len(there),
@@ -171,7 +179,9 @@ class _Named:
     """Prefixes each output line with the repository's name. After Ctrl-C, ``progress`` raises an error to stop the import."""
 
     def __init__(self, reporter: Reporter, name: str, stopping: threading.Event) -> None:
-        self._reporter, self._prefix, self._stopping = reporter, f"{name}: ", stopping
+        self._reporter = reporter
+        self._prefix = f"{name}: "
+        self._stopping = stopping
 
     def progress(self, line: str) -> None:
         if self._stopping.is_set():

@@ -43,7 +43,8 @@ def import_all(url: str, wanted: Job, reporter: Reporter, *, jobs: int, exclude:
     """``wanted.source`` is the owner's URL. ``wanted.name`` is the target owner, and defaults to the source owner."""
     run = _planned(url, wanted, reporter, jobs, exclude)
     run.copy()
-    problem, moves = "", run.moves
+    problem = ""
+    moves = run.moves
     with reporter.waiting("comparing both sides …"):
         run.compare()
         try:
@@ -68,7 +69,8 @@ def preview_all(url: str, wanted: Job, reporter: Reporter, *, jobs: int, exclude
 
 
 def _planned(url: str, wanted: Job, reporter: Reporter, jobs: int, exclude: Sequence[str]) -> "_Run":
-    hosts, stopping = hosts_for(wanted.source), threading.Event()
+    hosts = hosts_for(wanted.source)
+    stopping = threading.Event()
     if wanted.name:
         _check_owner(wanted.name)
     caller = get(url, "/whoami").require("nothing was imported", WhoAmI)
@@ -154,7 +156,8 @@ class _Run:
         self.moves += found
 
     def _new_wikis(self) -> list[Move]:
-        found, known = list[Move](), {move.wiki_of.hosted.path for move in self.moves if move.wiki_of}
+        found = list[Move]()
+        known = {move.wiki_of.hosted.path for move in self.moves if move.wiki_of}
         without = [move for move in self._present() if move.hosted.path not in known]
         self._each(lambda move: found.extend(states.wiki_of(move, self.naming, self.api)), without)
         return found
@@ -200,6 +203,7 @@ def git_settings(host: Host) -> list[tuple[str, str]]:
     The helper applies only to the source's origin. The token therefore appears on no command line and in no file, and neither a
     redirect nor a committed ``.lfsconfig`` can send it to another host.
     The first, empty entry disables the user's own credential helpers, so that they cannot store the token."""
-    parts, user = urlsplit(host.web), host.git_user
+    parts = urlsplit(host.web)
+    user = host.git_user
     name = f"credential.{parts.scheme}://{parts.netloc}.helper"
     return [(name, ""), (name, f'!f() {{ test "$1" != get || printf "username={user}\\npassword=%s\\n" "{_TOKEN}"; }}; f')]

@@ -20,7 +20,8 @@ def judge(move: Move) -> None:
     """Skips or fails a repository that cannot be imported."""
     if move.result != "waiting":
         return
-    hosted, later = move.hosted, f"run the command again later, or add {move.exclusion}"
+    hosted = move.hosted
+    later = f"run the command again later, or add {move.exclusion}"
     status = None if hosted.is_mirror else hosted.import_status  # for a mirror, GitLab reports the state of each update
     if hosted.is_being_deleted:
         move.skip("it is marked for deletion at the source; to import it, restore it there")
@@ -60,7 +61,8 @@ def wiki_of(move: Move, naming: Naming, api: SourceApi) -> list[Move]:
         return []
     if (wiki := naming.move(hosted, move)).result == "excluded":
         return [wiki]
-    is_gitea, pages = naming.host.product == GITEA, f"{naming.host.api_url(move.hosted.path)}/wiki/pages?limit=2"
+    is_gitea = naming.host.product == GITEA
+    pages = f"{naming.host.api_url(move.hosted.path)}/wiki/pages?limit=2"
 
     def was_never_created(answer: Response) -> bool:
         """Gitea 1.26 answers 500 if a wiki never had a page. That status may also be a real failure, so its API must agree."""

@@ -19,7 +19,8 @@ from node.importing.settings import set_settings
 from node.protocol.features import Feature
 from node.protocol.levels import LOWEST
 
-TOPICS_MAX, LENGTH_MAX = 20, 50
+TOPICS_MAX = 20
+LENGTH_MAX = 50
 
 
 class _Topics(Struct):
@@ -28,7 +29,8 @@ class _Topics(Struct):
 
 def copy(url: str, host: Host, api: SourceApi, move: Move, reporter: Reporter, *, prune: bool) -> bool:
     """Returns whether the topics have changed."""
-    there, here = _at_source(host, api, move), _here(url, move)
+    there = _at_source(host, api, move)
+    here = _here(url, move)
     wanted = _storable(there)
     if changed := [f"{topic} → {_valid(topic)}" for topic in there if _valid(topic) in wanted and _valid(topic) != topic]:
         move.notes.append(f"changed topics: {', '.join(changed)}")
@@ -58,7 +60,8 @@ def _deleting(topics: set[str]) -> list[str]:
 
 
 def compare(url: str, host: Host, api: SourceApi, move: Move) -> dict[str, Any]:
-    there, here = set(_storable(_at_source(host, api, move))), _here(url, move)
+    there = set(_storable(_at_source(host, api, move)))
+    here = _here(url, move)
     if only_here := sorted(here - there):
         move.notes.append(f"the source lacks the topics {', '.join(only_here)}")
     if (missing := sorted(there - here)) and not move.problem:

@@ -23,7 +23,8 @@ HYPHENS_MAX = 8
 
 
 def find(url: str, naming: Naming, moves: Sequence[Move]) -> list[Move]:
-    found, known = [], {move.name.lower() for move in moves}
+    found = []
+    known = {move.name.lower() for move in moves}
     excluded = {move.name.lower() + WIKI_SUFFIX for move in moves if move.result == "excluded" or move.code}
     for name in (each["repo_id"] for each in each_listed(url, owner=naming.owner.lower())):
         if name.lower() not in known and name.lower() not in excluded:
@@ -37,8 +38,10 @@ def explain(url: str, host: Host, api: SourceApi, move: Move, *, restricts: bool
     """``restricts`` allows making the repository private."""
     if move.result == "excluded":
         return
-    path, move.result = move.hosted.path.removesuffix(WIKI_SUFFIX), "unlisted"
-    found, now = api.get_moved(host.api_url(path)), None
+    path = move.hosted.path.removesuffix(WIKI_SUFFIX)
+    move.result = "unlisted"
+    found = api.get_moved(host.api_url(path))
+    now = None
     if found.status in (404, 410):
         reason = "it was deleted at the source, or the token can no longer see it"
     elif found.status != 200:

@@ -25,7 +25,8 @@ class Bitmaps:
     """Builds the reachability bitmaps of this node's repositories."""
 
     def __init__(self, env: Environment, store: ObjectStore) -> None:
-        self._env, self._store = env, store
+        self._env = env
+        self._store = store
         self._again_at = BoundedDict[RepoId, float](FAILED_MAX)
         self._making: dict[RepoId, asyncio.Timeout] = {}
 

@@ -60,7 +60,9 @@ class GarbageCollector:
     """Runs garbage collections, and verifies those of peers. Methods raise ``NodeError``."""
 
     def __init__(self, env: Environment, storage: Storage, peers: Peers, replacing: PackReplacement) -> None:
-        self._env, self._storage, self._peers = env, storage, peers
+        self._env = env
+        self._storage = storage
+        self._peers = peers
         self._replacing = replacing
 
     def may_free_enough(self, register: Register) -> bool:
@@ -81,8 +83,11 @@ class GarbageCollector:
 
     async def collect(self, register: Register) -> None:
         """Replaces the marked packs of ``register`` with packs of the retained objects."""
-        repacker, began_at, packs = self._replacing.repacker, self._env.clock.now(), _marked(register)
-        roots, size_before = await self._roots(register), sum(map(size_of, packs))
+        repacker = self._replacing.repacker
+        began_at = self._env.clock.now()
+        packs = _marked(register)
+        roots = await self._roots(register)
+        size_before = sum(map(size_of, packs))
         count = len(packs)
         if in_pieces := size_before > repack.PIECE_BYTES and self._storage.journal.levels.current.allows(Feature.GC_IN_PIECES):
             register = await self._reuse_packs(register, roots)
@@ -147,7 +152,8 @@ class GarbageCollector:
     async def check(self, on_disk: Register, message: Stage) -> None:
         if on_disk.marked != message.marked:
             raise NotReplaced(Reason.GC_BEGAN.sentence())
-        repacker, roots = self._replacing.repacker, await self._roots(on_disk)
+        repacker = self._replacing.repacker
+        roots = await self._roots(on_disk)
         if message.part:
             beside = on_disk.needs(0).packs if message.part == "piece" else _stored(on_disk)
             await repacker.check_piece(on_disk.name, message.packs[0], beside, roots)

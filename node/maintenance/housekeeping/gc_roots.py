@@ -35,7 +35,8 @@ async def oldest_kept(env: Environment, journal: Journal, peers: Peers, register
     """
     since_ms = (await env.clock.confirmed()).earliest_ms - env.config.sweep_days * 86_400_000
     stamps = _VotersStamps(peers, register.voters)
-    low, high = await kept_by_mark(journal, register), register.position.version
+    low = await kept_by_mark(journal, register)
+    high = register.position.version
     while low < high:
         middle = (low + high + 1) // 2
         if await stamps.committed_before((await history_page(journal, register, middle - 1, 1))[0], since_ms):
@@ -50,7 +51,8 @@ class _VotersStamps:
     peer is not queried again, so each causes at most one timeout."""
 
     def __init__(self, peers: Peers, voters: VoterSet) -> None:
-        self._peers, self._voters = peers, voters
+        self._peers = peers
+        self._voters = voters
         self._asked = set(peers.others.intersection(voters.nodes) - peers.heartbeats.unanswering)
 
     async def committed_before(self, entry: HistoryEntry, cutoff_ms: float) -> bool:

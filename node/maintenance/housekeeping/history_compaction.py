@@ -25,7 +25,9 @@ class HistoryCompaction:
     """Periodically compresses the old history in this node's journal."""
 
     def __init__(self, env: Environment, journal: Journal, report: Report, replicas: Replicas) -> None:
-        self._clock, self._journal, self._report = env.clock, journal, report
+        self._clock = env.clock
+        self._journal = journal
+        self._report = report
         self._replicas = replicas
         self._age_s = env.config.history_days * DAY_S
 

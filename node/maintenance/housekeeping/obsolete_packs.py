@@ -38,7 +38,9 @@ class ObsoletePackRemoval:
     def __init__(
         self, env: Environment, storage: Storage, report: Report, replicas: Replicas, obsolete_packs: ObsoletePacks
     ) -> None:
-        self._clock, self._storage, self._report = env.clock, storage, report
+        self._clock = env.clock
+        self._storage = storage
+        self._report = report
         self._replicas = replicas
         self._obsolete_packs = obsolete_packs
         self.bitmaps = Bitmaps(env, storage.store)
@@ -62,8 +64,10 @@ class ObsoletePackRemoval:
             raise RemovalDeferred("the repository's latest changes are not written to disk yet")
         if not (before := replica.disk_register).exists:
             return None
-        began_at, files = self._clock.now(), await self._obsolete_packs.survey(before.name)
-        register, needed = replica.disk_register, self._needed(before)
+        began_at = self._clock.now()
+        files = await self._obsolete_packs.survey(before.name)
+        register = replica.disk_register
+        needed = self._needed(before)
         if needed is None:
             raise RemovalDeferred("the repository's files do not match the journal yet")
         hide = files.shown - needed

@@ -67,7 +67,9 @@ class PackReplacement:
     def __init__(
         self, env: Environment, storage: Storage, cluster: ClusterView, replicas: Replicas, distributor: Distributor
     ) -> None:
-        self._env, self._storage, self._cluster = env, storage, cluster
+        self._env = env
+        self._storage = storage
+        self._cluster = cluster
         self._replicas = replicas
         self._distributor = distributor
         self._making: _Making | None = None
@@ -129,8 +131,10 @@ class PackReplacement:
     ) -> None:
         """Proposes a pack that was built from ``register``. Calls ``checked`` once a quorum has verified the pack. If a garbage
         collection runs in pieces, an intermediate piece is an ordinary update that replaces no packs. See ``Stage.part``."""
-        version, marked = register.position.version, register.marked if kind is ChangeKind.SWEEP else 0
-        store, needs = self._storage.store, Needs(register.repository, Position(sys.maxsize, pack.sha256), (pack,))
+        version = register.position.version
+        marked = register.marked if kind is ChangeKind.SWEEP else 0
+        store = self._storage.store
+        needs = Needs(register.repository, Position(sys.maxsize, pack.sha256), (pack,))
         parent = register.repository if part and pack.name in register.packs else ""  # peers reuse their local copy of the pack
         try:
             await store.missing(needs)  # pins the staged pack, so that other writes cannot evict it while peers verify
@@ -142,7 +146,8 @@ class PackReplacement:
             if checked is not None:
                 await checked()
             if part == "piece":
-                kind, replaces = ChangeKind.UPDATE, ()
+                kind = ChangeKind.UPDATE
+                replaces = ()
             elif kind is ChangeKind.SWEEP:  # a marked pack may have been pushed again
                 replaces = (await self._replicas.get(register.repository)).register.marked_packs or replaces
             await self.submit(kind, register, (pack,), replaces)
@@ -160,7 +165,8 @@ class PackReplacement:
     ) -> None:
         """Submits a maintenance change with this node as its author."""
         config = self._env.config
-        txn, at_ms = self._env.entropy.txn_id(), self._env.clock.wall_ms()
+        txn = self._env.entropy.txn_id()
+        at_ms = self._env.clock.wall_ms()
         request = Request(txn, SYSTEM, config.me, at_ms, (), None, packs, None, replaces, register.marked, keeps_from, lfs=lfs)
         if kind is ChangeKind.UPDATE:
             request = replace(request, dropped=register.dropped)

@@ -83,13 +83,17 @@ class PackScheduler:
         tasks: Tasks,
     ) -> None:
         self._pushes = pushes
-        self._env, self._storage, self._cluster, self._report = env, storage, cluster, report
+        self._env = env
+        self._storage = storage
+        self._cluster = cluster
+        self._report = report
         self._replicas = replicas
         self._replacing = replacing
         self._repack_job = RepackJob(env.clock, replacing)
         self._collector = GarbageCollector(env, storage, cluster.peers, replacing)
         self._tasks = tasks
-        config, obsolete_packs = env.config, storage.store.obsolete_packs
+        config = env.config
+        obsolete_packs = storage.store.obsolete_packs
         bytes_max = max(REPACK_BYTES, config.pack_bytes_max)
         self._thresholds = Thresholds(config.join_packs, config.join_bytes, config.join_quiet_packs, bytes_max)
         self._removal = ObsoletePackRemoval(env, storage, report, replicas, obsolete_packs) if obsolete_packs else None
@@ -161,7 +165,8 @@ class PackScheduler:
     # ------------------------------------------------------------ planning
 
     def _plan(self, move: DirtyEntry) -> None:
-        config, register = self._env.config, move.register
+        config = self._env.config
+        register = move.register
         if move.replaced:
             self._plans.pop(register.repository, None)
         plan = self._plans.get(register.repository)
@@ -180,7 +185,8 @@ class PackScheduler:
 
     def _plan_collection(self, move: DirtyEntry) -> None:
         register = move.register
-        repository, now = register.repository, self._env.clock.now()
+        repository = register.repository
+        now = self._env.clock.now()
         if move.collected and register.exists:
             self._collected.add(repository)
             if not register.marked_packs:  # keep an unfinished one's plan, or a restart or snapshot would delay it
@@ -234,7 +240,8 @@ class PackScheduler:
             self._tasks.spawn(self._work(*due))
 
     async def _work(self, plans: BoundedDict[RepoId, _Plan], repository: RepoId, plan: _Plan) -> None:
-        done, joins = False, plans is self._plans
+        done = False
+        joins = plans is self._plans
         try:
             replica = await self._replicas.get(repository)
             register = replica.register
@@ -272,9 +279,11 @@ class PackScheduler:
             left_s = await removal.round(repository, urgent=lambda: collected or repository in self._collected)
             if collected and not await self._storage.journal.integrity.erase_deleted():
                 raise RemovalDeferred("the journal's log cannot be truncated now")
-            wait_s, collected = left_s, False
+            wait_s = left_s
+            collected = False
         except RepositoryAbsent:
-            wait_s, collected = None, False
+            wait_s = None
+            collected = False
         except NodeError as error:
             log.info("replaced packs stay", repository=repository, reason=str(error))
         finally:

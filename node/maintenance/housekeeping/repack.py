@@ -22,7 +22,9 @@ class RepackJob:
         self._replacing = replacing
 
     async def join(self, register: Register, packs: Sequence[PackRef]) -> None:
-        repacker, began_at, size = self._replacing.repacker, self._clock.now(), sum(map(size_of, packs))
+        repacker = self._replacing.repacker
+        began_at = self._clock.now()
+        size = sum(map(size_of, packs))
 
         async def checked() -> PackRef:
             joined = await repacker.join(register.name, packs)

@@ -40,7 +40,8 @@ class Usage:
     """Caches the number and sizes of this node's repositories, and recounts them on demand."""
 
     def __init__(self, clock: Clock, storage: Storage, tasks: Tasks) -> None:
-        self._clock, self._storage = clock, storage
+        self._clock = clock
+        self._storage = storage
         self._tasks = tasks
         self._sizes: Sizes | None = None
         self._due_at = float("-inf")
@@ -63,11 +64,15 @@ class Usage:
             self._due_at = clock.now() + min(max(REST_TIMES * (clock.now() - began_at), REST_S_MIN), REST_S_MAX)
 
     async def _count(self) -> Sizes:
-        count, total, largest, after = 0, 0, list[tuple[int, str]](), ""
+        count = 0
+        total = 0
+        largest = list[tuple[int, str]]()
+        after = ""
         while page := await self._storage.journal.repositories(after, PAGE):
             after = page[-1].repository
             sizes = [(await self._size(each.name), each.name) for each in page if each.repository != ACCESS_REPOSITORY.key]
-            count, total = count + len(sizes), total + sum(size for size, _ in sizes)
+            count = count + len(sizes)
+            total = total + sum(size for size, _ in sizes)
             largest = heapq.nlargest(LARGEST, (*largest, *sizes))
         return Sizes(count, total, {name: size for size, name in largest})
 

@@ -116,11 +116,13 @@ class AntiEntropy:
         tree = self._journal.tree
         async with self._refreshing:
             if tree.per_peer != self._nodes.from_list:
-                tree.per_peer, self._root_of = self._nodes.from_list, (0, 0)
+                tree.per_peer = self._nodes.from_list
+                self._root_of = (0, 0)
             if (at := self._journal_at) != self._root_of:
                 while (root := await tree.grow(REFRESH_PAGE)) is None:
                     self._replicas.check()
-                self._roots, self._root_of = await tree.roots() if tree.per_peer else {"": root}, at
+                self._roots = await tree.roots() if tree.per_peer else {"": root}
+                self._root_of = at
 
     async def _query_tree(self, question: Awaitable[T]) -> T:
         """Awaits a query on the tree. After a failed query the tree may be damaged, so the next refresh rebuilds it."""
@@ -149,7 +151,8 @@ class AntiEntropy:
         for _ in range(QUESTIONS_MAX):
             if not frontier:
                 break
-            prefixes, frontier = tuple(frontier[:PREFIXES_MAX]), frontier[PREFIXES_MAX:]
+            prefixes = tuple(frontier[:PREFIXES_MAX])
+            frontier = frontier[PREFIXES_MAX:]
             self.questions += 1
             page = await self._peers.request(peer, TreeHashes(prefixes), timeout_s=QUERY_TIMEOUT_S)
             for deeper, certain in await self._query_tree(self._journal.tree.compare(page.subtrees, self._tree_of(peer))):
@@ -158,7 +161,8 @@ class AntiEntropy:
         return found
 
     async def _settle(self, peer: NodeId, difference: Difference) -> None:
-        mine, theirs = difference.mine, difference.theirs
+        mine = difference.mine
+        theirs = difference.theirs
         if theirs is None and self._nodes.from_list:  # this node may have missed a handover
             status = await self._peers.request(peer, Query(difference.repository), timeout_s=QUERY_TIMEOUT_S)
             replica = await self._replicas.get(difference.repository)

@@ -37,7 +37,10 @@ class Backfill:
     def __init__(
         self, env: Environment, storage: Storage, cluster: ClusterView, transfers: Transfers, replicas: Replicas
     ) -> None:
-        self._env, self._storage, self._cluster, self._transfers = env, storage, cluster, transfers
+        self._env = env
+        self._storage = storage
+        self._cluster = cluster
+        self._transfers = transfers
         self._replicas = replicas
         self._complete = False
 
@@ -53,7 +56,8 @@ class Backfill:
         """Does nothing. Before each page, the download itself checks whether the node has begun to rejoin."""
 
     async def run(self) -> None:
-        skipped, pause_s = self._storage.skipped, 0.0
+        skipped = self._storage.skipped
+        pause_s = 0.0
         skipped.set()  # an exception may have ended the last round
         while True:
             with suppress(TimeoutError):
@@ -74,7 +78,8 @@ class Backfill:
 
     async def _round(self) -> bool:
         """Backfills every repository. Returns false if any repository needs a retry."""
-        failed, after = 0, ""
+        failed = 0
+        after = ""
         while self._replicas.open and (page := await self._storage.journal.with_skipped(after, KEYS_PAGE)):
             for repository in page:
                 if self._cluster.catalog.is_abandoned(repository):  # a recovery has abandoned this repository's history

@@ -43,7 +43,9 @@ class FileRepair:
     """Repairs the damage found by a check of the repository's files."""
 
     def __init__(self, config: Config, storage: Storage, peers: Peers, replicas: Replicas, checker: ReplicaChecker) -> None:
-        self._config, self._storage, self._peers = config, storage, peers
+        self._config = config
+        self._storage = storage
+        self._peers = peers
         self._replicas = replicas
         self._checker = checker
 

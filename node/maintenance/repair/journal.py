@@ -44,7 +44,9 @@ class JournalRepair:
     """Repairs the damage that a check of the journal has found."""
 
     def __init__(self, env: Environment, storage: Storage, cluster: ClusterView, checker: ReplicaChecker) -> None:
-        self._env, self._storage, self._cluster = env, storage, cluster
+        self._env = env
+        self._storage = storage
+        self._cluster = cluster
         self._checker = checker
 
     async def run(self, repository: RepoId, actions: list[str]) -> None:
@@ -103,7 +105,8 @@ class JournalRepair:
     async def _believed(self, entry: HistoryEntry, voters: VoterSet) -> HistoryEntry:
         """Returns the entry, dropping its certificate if the certificate is invalid."""
         await asyncio.sleep(0)
-        proof, verify = entry.certificate, self._env.signer.verify_history
+        proof = entry.certificate
+        verify = self._env.signer.verify_history
         flawed = proof is not None and (proof.position != entry.change.position or proof.flaw(voters, verify) is not None)
         return replace(entry, certificate=None) if flawed else entry
 
@@ -125,7 +128,8 @@ class JournalRepair:
 
     async def _repair_small(self, repository: RepoId, actions: list[str]) -> None:
         """Repairs damaged small packs in the journal: drops those already in the repository, and downloads the rest."""
-        journal, store = self._storage.journal, self._storage.store
+        journal = self._storage.journal
+        store = self._storage.store
         register = (await journal.load(repository, self._env.config.voters)).register
         for pack in await journal.integrity.waited_for(repository):
             try:

@@ -76,7 +76,8 @@ class LagDetector:
     @property
     def behind_s(self) -> float:
         """How long this node has known that it may lack a change. Silent peers are ignored, as others have the same changes."""
-        now, answering = self._clock.now(), self._peers.others - self._peers.silent
+        now = self._clock.now()
+        answering = self._peers.others - self._peers.silent
         self._forget_caught_up()
         unread = [seen.ahead for peer, seen in self._seen.items() if seen.ahead and peer in answering]
         return now - min((since for _, since in (*unread, *self._late.values())), default=now)
@@ -95,7 +96,8 @@ class LagDetector:
 
     def on_pong(self, peer: NodeId, pong: Pong) -> None:
         """Handles an answered heartbeat: asks for summaries if the peer's journal has grown or was replaced."""
-        seen, page = self._seen.setdefault(peer, _Seen()), pong.changes or None
+        seen = self._seen.setdefault(peer, _Seen())
+        page = pong.changes or None
         if seen.epoch != (pong.journal, pong.incarnation):
             seen = self._seen[peer] = _Seen((pong.journal, pong.incarnation))  # the old journal's task ends by itself
             page = None  # the page starts at a position in the old journal
@@ -140,7 +142,8 @@ class LagDetector:
                     seen.ahead = None
                     return
                 await asyncio.gather(*(self._catch_up(peer, seen, each) for each in await self._lacking(page.summaries)))
-                seen.sequence, page = page.sequence, None
+                seen.sequence = page.sequence
+                page = None
                 if seen.ahead and seen.ahead[0] <= seen.sequence:
                     seen.ahead = None
                 if seen.sequence >= announced:
@@ -154,7 +157,8 @@ class LagDetector:
 
     async def _lacking(self, summaries: Sequence[Summary]) -> list[Summary]:
         """Returns the summaries that are ahead of this node. A loaded replica is checked directly, as the journal may lag."""
-        behind, unknown = [], []
+        behind = []
+        unknown = []
         for summary in summaries:
             if (replica := self._replicas.peek(summary.repository)) is None:
                 unknown.append(summary)
@@ -165,7 +169,8 @@ class LagDetector:
     async def _catch_up(self, peer: NodeId, seen: _Seen, summary: Summary) -> None:
         """Waits for the repository to catch up. Waiting limits a lagging node to one page of repositories at a time. After a
         timeout, the catch-up continues in the background. An unreadable repository does not block other repositories."""
-        repository, since = summary.repository, seen.ahead[1] if seen.ahead else self._clock.now()
+        repository = summary.repository
+        since = seen.ahead[1] if seen.ahead else self._clock.now()
         try:
             replica = await self._replicas.get(repository)
             if self._read_replicas.defers(replica) or replica.departed_after(summary.position.version):

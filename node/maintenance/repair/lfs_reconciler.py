@@ -29,7 +29,8 @@ from node.replica.transfer.file_copies import FileCopies
 POLL_S = 60.0
 REST_SHARE = 20
 """After a check, the reconciler pauses for this multiple of the check's duration."""
-FETCHES_AT_ONCE, FETCHES_PAGE = 4, 1000
+FETCHES_AT_ONCE = 4
+FETCHES_PAGE = 1000
 RETRY = Backoff(1.0, 30.0)
 NAMED_MAX = 20
 SCRUB_S = 30 * 86_400 / 256
@@ -43,7 +44,8 @@ class LfsReconciler:
     cancelled."""
 
     def __init__(self, env: Environment, storage: Storage, files: FileCopies) -> None:
-        self._env, self._storage = env, storage
+        self._env = env
+        self._storage = storage
         self._copies = files
         self._store = storage.store.files
         self._compared = False
@@ -71,16 +73,19 @@ class LfsReconciler:
     # ------------------------------------------------------------ comparing
 
     async def compare(self) -> None:
-        clock, activity = self._env.clock, self._copies.activity
+        clock = self._env.clock
+        activity = self._copies.activity
         pause_s: float | None = None
         while True:
             await _set_or_later(activity, pause_s)
             began_at = clock.now()
             try:
-                pause_s, self._trusted = await self._compare_once(), True
+                pause_s = await self._compare_once()
+                self._trusted = True
             except NodeError as error:  # reported elsewhere: journal damage by the scrub, disk failure by /health
                 log.info("large files not looked at", reason=str(error))
-                pause_s, self._trusted = POLL_S, False
+                pause_s = POLL_S
+                self._trusted = False
             await asyncio.sleep(REST_SHARE * (clock.now() - began_at))
 
     async def _compare_once(self) -> float | None:
@@ -96,13 +101,16 @@ class LfsReconciler:
         beyond = young = 0
         for prefix in prefixes:
             left_out, waiting = await self._scan_prefix(prefix, restoring)
-            beyond, young = beyond + left_out, young + waiting
+            beyond = beyond + left_out
+            young = young + waiting
         if restoring:
             return RETRY.first_s
         if prefixes and not owned:
             await store.own(journal)
         self._storage.fence.check()
-        self._compared, self._ours, self._beyond = True, True, beyond
+        self._compared = True
+        self._ours = True
+        self._beyond = beyond
         if not prefixes:
             return None
         self._any.set()
@@ -110,8 +118,10 @@ class LfsReconciler:
 
     async def _scan_prefix(self, prefix: str, restoring: bool) -> tuple[int, int]:
         """Returns two counts: missing files that did not fit into the queue, and unreferenced files that are kept for now."""
-        copies, rescue = self._copies, not self._ours
-        wanted, listed = [file for file in copies.wanted if file.sha256.startswith(prefix)], set[LargeFile]()
+        copies = self._copies
+        rescue = not self._ours
+        wanted = [file for file in copies.wanted if file.sha256.startswith(prefix)]
+        listed = set[LargeFile]()
 
         async def named() -> Collection[str]:
             found = await self._storage.journal.integrity.named_files(prefix)
@@ -125,7 +135,8 @@ class LfsReconciler:
 
         older_s = 0 if rescue else self._env.config.replaced_packs_keep_s if self._trusted else math.inf
         if restoring:  # keep all files, because a repository that still awaits its restore may need any of them
-            older_s, rescue = math.inf, False
+            older_s = math.inf
+            rescue = False
         gone, young = await self._store.remove_others(prefix, named, older_s, rescue=rescue)
         if gone and rescue:
             log.warning("large files kept aside", count=gone)
@@ -137,7 +148,8 @@ class LfsReconciler:
     # ------------------------------------------------------------ fetching
 
     async def fetch(self) -> None:
-        copies, pause_s = self._copies, RETRY.first_s
+        copies = self._copies
+        pause_s = RETRY.first_s
         while True:
             await _set_or_later(copies.came, pause_s if copies.wanted else None)
             if not self._any.is_set():
@@ -189,7 +201,8 @@ class LfsReconciler:
 
     async def verify(self, register: Register, spend: Spend) -> RepairReport | None:
         """Returns ``None`` if all the repository's files are intact, or else a report. Raises ``StorageError``."""
-        copies, found_at_ms = self._copies, self._env.clock.wall_ms()
+        copies = self._copies
+        found_at_ms = self._env.clock.wall_ms()
         files = [each.file for each in register.files.values() if not each.file.upload]
         for file in files:
             await self._read(file, spend)

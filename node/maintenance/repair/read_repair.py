@@ -116,7 +116,8 @@ class ReadRepair:
     """Checks and repairs damaged repositories of one node while requests wait."""
 
     def __init__(self, clock: Clock, storage: Storage, replicas: Replicas, checker: ReplicaChecker, scrub: Scrub) -> None:
-        self._clock, self._storage = clock, storage
+        self._clock = clock
+        self._storage = storage
         self._replicas = replicas
         self._checker = checker
         self._scrub = scrub
@@ -160,7 +161,8 @@ class ReadRepair:
 
         Returns true if the caller should retry: either a repair has run, or a disk error has disappeared (a push may have
         written the file meanwhile). Raises the same errors as ``ensure_intact``."""
-        repository, said = register.repository, _REPEATED.sub("", said)
+        repository = register.repository
+        said = _REPEATED.sub("", said)
         async with _patience(repository):
             before = self.repair_number(repository) if repairs is None else repairs
             await self._ensure_intact(register)
@@ -177,7 +179,8 @@ class ReadRepair:
 
     def doubt(self, register: Register, sign: str) -> None:
         """Starts a background check. Call this if a client may have received broken data, or if a read or write failed."""
-        repository, sign = register.repository, _REPEATED.sub("", sign)
+        repository = register.repository
+        sign = _REPEATED.sub("", sign)
         pauses = self._pauses(sign)
         if self._worth_it(repository, pauses):
             self._running((repository, pauses), partial(self._everything, register, sign, pauses))
@@ -256,7 +259,8 @@ class ReadRepair:
 
     async def _everything(self, register: Register, sign: str, pauses: Pauses) -> Examined:
         """Runs the quick checks, and verifies the packs named in the error text. If they are intact, verifies all packs."""
-        repository, found = register.repository, False
+        repository = register.repository
+        found = False
         log.info("looking for damage", repository=repository, sign=sign[:200])
         try:
             problem, found = await self._examined(register, frozenset(_PACK.findall(sign)))

@@ -97,7 +97,10 @@ class Repair:
         checker: ReplicaChecker,
         membership: Membership,
     ) -> None:
-        self._env, self._storage, self._peers, self._alarms = env, storage, cluster.peers, alarms
+        self._env = env
+        self._storage = storage
+        self._peers = cluster.peers
+        self._alarms = alarms
         self._replicas = replicas
         self._checker = checker
         self._membership = membership
@@ -148,7 +151,9 @@ class Repair:
             return RepairReport(repository, (), (), "", clock.wall_ms(), clock.wall_ms())
         seen = [*(f"journal: {damage.part.value}: {damage.detail}" for damage in damages), *map(str, findings)]
         found = seen or [str(known)]
-        begun_at_ms, actions, problem = clock.wall_ms(), list[str](), ""
+        begun_at_ms = clock.wall_ms()
+        actions = list[str]()
+        problem = ""
         log.error("damage found", repository=repository, found=found[:SHOWN_MAX], count=len(found))
         self._alarms.record(repository, f"damaged, being repaired: {found[0]}")
         running = _Running(asyncio.timeout(None), asyncio.Event())
@@ -177,7 +182,8 @@ class Repair:
         """Describes what ``run`` would do. Returns an empty string if there is nothing to repair."""
         if any(damage.part in AMNESIA for damage in damages):
             return "the whole node would rejoin, and serve no repository meanwhile: its promises for this repository are lost"
-        replica, durable = self._replicas.peek(repository), None
+        replica = self._replicas.peek(repository)
+        durable = None
         with suppress(JournalDamaged):
             durable = (await self._storage.journal.load(repository, self._env.config.voters)).aside
         if any(finding.part == "objects" for finding in findings):
@@ -236,7 +242,8 @@ class Repair:
         second read is needed. Even a 3 GB repository is usable as soon as its damaged file is replaced."""
         aside = SetAside(Cause.DAMAGED, str(findings[0]))
         async with self._checker.paused(repository) as register:
-            name, deleted_at_version = register.name, register.deleted_at_version
+            name = register.name
+            deleted_at_version = register.deleted_at_version
         try:
             unsure: set[str] = set()
             for _ in range(ROUNDS):
@@ -268,7 +275,8 @@ class Repair:
         """Whether a peer reports that the damaged packs were since deleted or replaced. If so, only a catch-up fixes the
         damage. The catch-up verifies the peer's claim. If the claim was false, the next check finds the damage again."""
         register = (await self._storage.journal.load(repository, self._env.config.voters)).register
-        version, damaged = register.position.version, {finding.pack for finding in findings} - {None}
+        version = register.position.version
+        damaged = {finding.pack for finding in findings} - {None}
         for peer in sources(self._env.config, self._peers, register):
             with suppress(TransportError, NoSnapshot):
                 pages = [structs.replace(page, refs=()) async for page in snapshot_pages(self._peers, register, peer)]

@@ -60,7 +60,8 @@ class ReplicaChecker:
     """Checks one repository at a time."""
 
     def __init__(self, env: Environment, storage: Storage, replicas: Replicas) -> None:
-        self._config, self._storage = env.config, storage
+        self._config = env.config
+        self._storage = storage
         self._replicas = replicas
         self.pace = Pace(env.config.scrub_bytes_per_s, env.clock)
 
@@ -161,7 +162,8 @@ class ReplicaChecker:
         self, register: Register, spend: Spend, named: Collection[str] | None = None, *, lengths: bool = True
     ) -> list[Finding]:
         """Returns the damaged packs. Packs outside ``named`` get only a size check, or none if ``lengths`` is false."""
-        store, broken = self._storage.store, list[Finding]()
+        store = self._storage.store
+        broken = list[Finding]()
         self._storage.dirty.checked(register)
         listed = [pack for pack in register.needs(0).packs if lengths or named is None or pack.name in named]
         for at in range(0, len(listed), PACKS_PAGE):

@@ -98,7 +98,10 @@ class Scrub:
         repair: Repair,
         files: LfsReconciler,
     ) -> None:
-        self._env, self._storage, self._catalog, self._alarms = env, storage, catalog, alarms
+        self._env = env
+        self._storage = storage
+        self._catalog = catalog
+        self._alarms = alarms
         self._checker = checker
         self._repair = repair
         self._files = files
@@ -212,7 +215,8 @@ class Scrub:
                 elif self._has_unlocated_damage and not self._waits(_FILE):
                     await self._pass(None)
                 elif self._wanted:
-                    wanted, self._wanted = self._wanted, set()
+                    wanted = self._wanted
+                    self._wanted = set()
                     await self._pass(wanted, requested=True)
             except Exception:
                 log.exception("scrub failed")  # an internal error ends this pass, not the scrub
@@ -304,7 +308,9 @@ class Scrub:
             self._state = replace(self._state, running=False, repository="")
 
     async def _everything(self) -> None:
-        journal, after, found = self._storage.journal, "", self._state.found
+        journal = self._storage.journal
+        after = ""
+        found = self._state.found
         begun = journal.identity.incarnation, journal.sequence
         thorough = self._has_unlocated_damage or begun[0] != self._passed[0] or self._env.clock.now() >= self._thorough_at
         whole = True
@@ -415,7 +421,8 @@ class Scrub:
 
     def _count(self, report: RepairReport) -> None:
         self._reports.append(report)
-        found, repaired = self._state.found + 1, self._state.repaired + (not report.problem)
+        found = self._state.found + 1
+        repaired = self._state.repaired + (not report.problem)
         self._state = replace(self._state, found=found, repaired=repaired)
 
     def _note(self, repository: RepoId, report: RepairReport) -> None:

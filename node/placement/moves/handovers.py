@@ -42,7 +42,10 @@ class Handovers:
     def __init__(
         self, env: Environment, storage: Storage, cluster: ClusterView, activity: NodeActivity, replicas: Replicas
     ) -> None:
-        self._env, self._storage, self._cluster, self._activity = env, storage, cluster, activity
+        self._env = env
+        self._storage = storage
+        self._cluster = cluster
+        self._activity = activity
         self._replicas = replicas
         self._reader = Reader(env, cluster)
 
@@ -112,7 +115,8 @@ class Handovers:
         """
         replica = await self.current(repository)
         register = replica.register
-        voters, kept = register.voters, repository == ACCESS_REPOSITORY.key
+        voters = register.voters
+        kept = repository == ACCESS_REPOSITORY.key
         if self._env.config.me in voters.nodes:
             return False
         question = CheckCopy(

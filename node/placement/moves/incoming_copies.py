@@ -40,7 +40,9 @@ class IncomingCopies:
         copy_cursors: Callable[[RepoId, Collection[NodeId]], Awaitable[bool]],
         tasks: Tasks,
     ) -> None:
-        self._env, self._storage, self._activity = env, storage, activity
+        self._env = env
+        self._storage = storage
+        self._activity = activity
         self._replicas = replicas
         self._copy_cursors = copy_cursors
         self._tasks = tasks
@@ -90,7 +92,8 @@ class IncomingCopies:
 
     async def _copy(self, message: MakeCopy) -> str:
         """Copies the repository. Returns why the copy is incomplete, or an empty string."""
-        transfers, repository = self._activity.transfers, message.repository
+        transfers = self._activity.transfers
+        repository = message.repository
         async with self._turns:
             try:
                 replica = await self._replicas.get(repository)
@@ -107,7 +110,8 @@ class IncomingCopies:
                 return str(error) or type(error).__name__
 
     def _no_room(self, message: MakeCopy) -> str:
-        config, store = self._env.config, self._storage.store
+        config = self._env.config
+        store = self._storage.store
         if message.repository == ACCESS_REPOSITORY.key:
             return ""
         if store.free_bytes() - message.size_bytes < 2 * config.free_bytes_min:
@@ -119,14 +123,17 @@ class IncomingCopies:
     async def _download(self, replica: ReplicaHost, message: MakeCopy, incoming: Incoming) -> str:
         version = message.committed.version
         replica.catch_up(version, message.holders, message.committed)
-        progress, progress_at, pause_s = None, 0.0, POLL.first_s
+        progress = None
+        progress_at = 0.0
+        pause_s = POLL.first_s
         while missing := await shortfall(self._storage, replica, version, message.lost):
             if replica.applied >= version:
                 for file in await lacking_files(self._storage.store, replica.register, message.lost):
                     if await self._storage.store.files.lacking([file]) and (problem := await self._activity.files.fetch(file)):
                         return f"large file {file.sha256[:10]} cannot be downloaded ({problem})"
             if progress != (reached := (missing, replica.applied, incoming.received_bytes)):
-                progress, progress_at = reached, self._env.clock.now()
+                progress = reached
+                progress_at = self._env.clock.now()
             if replica.aside or self._env.clock.now() - progress_at > STALL_S:
                 return missing
             await asyncio.sleep(pause_s)

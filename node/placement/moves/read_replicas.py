@@ -29,7 +29,9 @@ class ReadReplicas:
     ) -> None:
         self.uncreated = BoundedDict[RepoId, None](UNCREATED_MAX)
         """Listed repositories that their voters have not created yet. Each one is copied when a peer announces it."""
-        self._config, self._cluster, self._transfers = config, cluster, transfers
+        self._config = config
+        self._cluster = cluster
+        self._transfers = transfers
         self._replicas = replicas
         self._copies = copies
 

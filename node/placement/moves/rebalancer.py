@@ -37,7 +37,8 @@ AT_ONCE = 2
 PAGE = 128
 QUEUE_MAX = 4096
 """The maximum number of jobs that one pass queues. The next pass finds the rest."""
-PASS_S, IDLE_PASS_S = 1.0, 3600.0
+PASS_S = 1.0
+IDLE_PASS_S = 3600.0
 REST_SHARE = 20
 """After a pass, the rebalancer pauses for this multiple of the event loop time used by the pass."""
 UNPACED_S = 0.5
@@ -75,11 +76,13 @@ class _View:
     """The nodes' states at one moment."""
 
     def __init__(self, config: Config, cluster: ClusterView) -> None:
-        nodes, peers = cluster.nodes, cluster.peers
+        nodes = cluster.nodes
+        peers = cluster.peers
         self.version = nodes.version
         self.live = peers.others - peers.heartbeats.unanswering | {config.me}
         self.states = {node: record.state for node, record in nodes.current.nodes.items()}
-        self._voters, self._copies = nodes.replicas, nodes.copies
+        self._voters = nodes.replicas
+        self._copies = nodes.copies
         self._gone = Counter(map(nodes.region_of, nodes.current.having("gone")))
         self._home_of = cluster.catalog.home_of
 
@@ -129,7 +132,10 @@ class Rebalancer:
         self._read_replicas = read_replicas
         self._compare_at = 0.0
         """When read replicas are next compared with their voters."""
-        self._env, self._storage, self._cluster, self._transfers = env, storage, cluster, activity.transfers
+        self._env = env
+        self._storage = storage
+        self._cluster = cluster
+        self._transfers = activity.transfers
         self._replicas = replicas
         self._queue: list[_Job] = []
         self._queued = asyncio.Event()
@@ -174,8 +180,12 @@ class Rebalancer:
 
     async def _pass(self) -> float:
         """Scans for work, then pauses. Returns the deadline for the next pass."""
-        view, tally, busy_s = _View(self._env.config, self._cluster), _Tally(), 0.0
-        restoring, comparing, compared = self._storage.fence.restoring, self._env.clock.now() >= self._compare_at, True
+        view = _View(self._env.config, self._cluster)
+        tally = _Tally()
+        busy_s = 0.0
+        restoring = self._storage.fence.restoring
+        comparing = self._env.clock.now() >= self._compare_at
+        compared = True
         if comparing:
             self._compare_at = self._env.clock.now() + RETRY.longest_s
         async for page in self._pages(view):
@@ -214,8 +224,11 @@ class Rebalancer:
         an initial voter, but do not exist yet. They may still be created, so they must also be moved off a leaving node.
 
         The whole list is read only if the cluster has several regions: any repository may then need a read replica here."""
-        journal, catalog, me = self._storage.journal, self._cluster.catalog, self._env.config.me
-        after, one_region = "", len(self._cluster.nodes.regions) == 1
+        journal = self._storage.journal
+        catalog = self._cluster.catalog
+        me = self._env.config.me
+        after = ""
+        one_region = len(self._cluster.nodes.regions) == 1
         if one_region:  # list uncreated repositories first, so that one created during the scan is not missed
             async for first, ids in catalog.by_first_voters(lambda each: me in each.nodes and view.are_at_risk(each)):
                 yield [Held(repository, ORIGIN, first, False) for repository in await journal.without_history(ids)]
@@ -237,8 +250,10 @@ class Rebalancer:
             after = last
 
     def _inspect(self, held: Held, voters: VoterSet, view: _View, tally: _Tally) -> None:
-        repository, counts = held.repository, tally.counts
-        me, family = self._env.config.me, self._cluster.catalog.placement_id(repository)
+        repository = held.repository
+        counts = tally.counts
+        me = self._env.config.me
+        family = self._cluster.catalog.placement_id(repository)
         wanted = self._cluster.catalog.wanted(repository)
         job = _Job(Urgency.DRAIN, 0, family, family != repository, repository)
         if repository == ACCESS_REPOSITORY.key and voters == self._access_released:
@@ -293,7 +308,8 @@ class Rebalancer:
     # ------------------------------------------------------------ working
 
     async def _work(self) -> None:
-        clock, transfers = self._env.clock, self._transfers
+        clock = self._env.clock
+        transfers = self._transfers
         while True:
             paused = (pause_s := self._balance_at - clock.now()) > 0 and transfers.clients_wait()
             free = (each for each in self._queue if each.family not in self._working and not (paused and each.optional))
@@ -342,7 +358,8 @@ class Rebalancer:
                 self._access_released = voters
 
     def _failed(self, repository: RepoId, error: Exception) -> None:
-        earlier, ours = self._failures.get(repository), not isinstance(error, NodeError)
+        earlier = self._failures.get(repository)
+        ours = not isinstance(error, NodeError)
         pause_s = RETRY.after(earlier.pause_s) if earlier else RETRY.first_s
         self._failures[repository] = _Failure(self._env.clock.now() + pause_s, pause_s, str(error)[:500])
         if (earlier or ours) and self._warnings.admits():

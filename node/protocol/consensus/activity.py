@@ -97,7 +97,8 @@ class Activity:
     # ------------------------------------------------------------ another node's ballot
 
     def on_rival(self, rival: NodeId, now: float) -> None:
-        self._rival, self._rival_at = rival, now
+        self._rival = rival
+        self._rival_at = now
 
     @property
     def rival_until(self) -> float:

@@ -64,7 +64,8 @@ class Pending:
 
     @classmethod
     def of(cls, submitted: Submitted) -> "Pending":
-        txn, tries = submitted.request.txn, submitted.tries
+        txn = submitted.request.txn
+        tries = submitted.tries
         return cls(submitted, TxnId(f"{txn}.{tries}") if tries > 1 else txn, tries)
 
     def again(self, *, alone: bool = False) -> "Pending":

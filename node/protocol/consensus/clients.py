@@ -111,7 +111,8 @@ class Clients:
         return Answer(pending.submitted.request.txn, told)
 
     def refuse_queue(self, reason: str) -> list[Answer]:
-        queue, self._queue = self._queue, []
+        queue = self._queue
+        self._queue = []
         return [self.refuse(pending, reason) for pending in queue]
 
     def fail_fast(self) -> list[Answer]:
@@ -155,7 +156,8 @@ class Clients:
 
     def next_batch(self, register: Register, now: float) -> tuple[Batch, list[Answer]]:
         """Forms the next change from the queue, and refuses requests that cannot be part of it (C1)."""
-        least_s, answers = self._timing.prepare_s * 0.2, self._refuse_withdrawn()
+        least_s = self._timing.prepare_s * 0.2
+        answers = self._refuse_withdrawn()
         fresh, late = _split(self._queue, lambda pending: pending.submitted.deadline_at - now >= least_s)
         answers += (self.refuse(each, _LATE) for each in late)
         for pending in fresh:  # a batch uses its earliest deadline, and a large request needs its own deadline
@@ -226,7 +228,8 @@ class Clients:
     def on_aborted(self, now: float) -> list[Answer]:
         """Handles the confirmed abort of the change in doubt. Requests that may still succeed are tried again as a new change
         with a new id, within their deadline (C1, C6)."""
-        doubt, self.doubt = self.doubt, None
+        doubt = self.doubt
+        self.doubt = None
         if doubt is None:
             return []
         refused_by_vote = bool(doubt.proposal.noes)

@@ -187,7 +187,8 @@ class Coordinator:
             self._on_time(now)
             self._work(now)
             self._wake(now)
-        out, self._out = self._out, []
+        out = self._out
+        self._out = []
         return out
 
     @property
@@ -233,7 +234,8 @@ class Coordinator:
     # ------------------------------------------------------------ work
 
     def _on_submitted(self, event: Submitted, now: float) -> None:
-        clients, pending = self._clients, Pending.of(event)
+        clients = self._clients
+        pending = Pending.of(event)
         if event.in_round is not None and not self._admit(pending, event.in_round):
             return
         self._early_claims.on_submitted(None if self.state in _BETWEEN_CLAIMS else self.last_round, now)
@@ -349,7 +351,8 @@ class Coordinator:
 
     def _ready(self, pending: Pending, new: VoterSet, now: float) -> bool:
         """Whether a majority of the new voters has caught up to the base version (P3). The queue waits briefly for that."""
-        readiness, base = self._readiness, self.register.position
+        readiness = self._readiness
+        base = self.register.position
         if readiness is None or (readiness.txn, readiness.base) != (pending.txn, base):
             # The old voters must write the last commit, and then the new ones. Each takes about as long as a vote.
             within_s = min(self._timing.ready_s + 3 * self._activity.answer_s, self._timing.limit_s / 4)
@@ -426,7 +429,8 @@ class Coordinator:
 
     def _learn(self, now: float) -> None:
         """Catch up to the highest version that the promises report as committed. Then examine their accepted records (C3)."""
-        highest, here = self._promises.highest(), self.register.position
+        highest = self._promises.highest()
+        here = self.register.position
         if clash := self._promises.clash(here):
             self._alarm(f"a voter stands at {clash}, this node at {here}")
         elif highest.version > here.version:
@@ -623,7 +627,8 @@ class Coordinator:
         if event.verdict is not WriteVerdict.DONE:
             self._pause(now)
             return
-        voters, record = self.register.voters, event.record
+        voters = self.register.voters
+        record = event.record
         own = Promise(
             self.register.repository,
             voters.digest,
@@ -670,7 +675,8 @@ class Coordinator:
         self._count(now)
 
     def _send(self, proposal: Proposal, peers: Iterable[NodeId], now: float) -> None:
-        repository, voters = self.register.repository, self.register.voters.digest
+        repository = self.register.repository
+        voters = self.register.voters.digest
         resend_s = self._timing.of(proposal.change).resend_s
         left_s = max(proposal.deadline_at - now, resend_s + self._activity.delay_s)
         message: TransportRequest
@@ -685,12 +691,14 @@ class Coordinator:
         if event.change.base != self.register.position:
             self._out += self._delegations.on_skipped()
         self._delegations.on_committed(event, now)
-        before, self.register = self.register.voters, event.register
+        before = self.register.voters
+        self.register = event.register
         self._reach.voters = event.register.voters
         self.record = self.record.at(event.register.position)
         if self.record.in_doubt is None:
             self._settling = False
-        counted, proposal = None, self._proposal
+        counted = None
+        proposal = self._proposal
         if proposal is not None and proposal.base.version < event.register.position.version:
             self._proposal = None
             if proposal.position == event.change.position and self.state is State.DECIDING:
@@ -716,7 +724,8 @@ class Coordinator:
         self._out += self._delegations.on_round_ended()
         self._abstains = abstention(self.me, self.register.voters, self._departed)
         if self._abstains is not None:
-            self._settling, self._ending = False, None
+            self._settling = False
+            self._ending = None
             self._out += self._clients.refuse_queue(self._abstains.sentence())
 
     def _decided(self, proposal: Proposal, certificate: Certificate | None, voters: VoterSet) -> None:
@@ -775,7 +784,8 @@ class Coordinator:
         self._delegations.on_working(heard_at)
         if self.state is State.CLAIMING:
             self._claim_deadline_at = max(self._claim_deadline_at, heard_at + self._timing.of(self.record.in_doubt).prepare_s)
-        proposal, doubt = self._proposal, self._clients.doubt
+        proposal = self._proposal
+        doubt = self._clients.doubt
         if proposal is not None and doubt is not None and doubt.proposal is proposal:
             proposal.deadline_at = max((proposal.deadline_at, *(each.submitted.deadline_at for each in doubt.pendings)))
 
@@ -818,7 +828,8 @@ class Coordinator:
             self._proposal.resend_at = min(self._proposal.resend_at, now)
 
     def _why_queued(self) -> str:
-        promised, needed = len(self._promises), self.register.voters.majority
+        promised = len(self._promises)
+        needed = self.register.voters.majority
         if self.state is State.CLAIMING:
             return Reason.NO_QUORUM.worded(
                 f"this node could not claim the repository from a majority ({promised}/{needed}); nothing was sent"

@@ -117,7 +117,8 @@ class Delegations:
         delegated = next((each for each in self._delegated if each.pending.txn == event.txn), None)
         if delegated is None:
             return []
-        outcome, pending = event.outcome, delegated.pending
+        outcome = event.outcome
+        pending = delegated.pending
         if outcome is None or not outcome.settled or outcome.txn != pending.txn:
             delegated.recalled = True
             return []
@@ -138,7 +139,8 @@ class Delegations:
 
     def on_skipped(self) -> list[Answer]:
         """Stops waiting for the delegated requests, because a snapshot skipped versions that may contain them (K9)."""
-        delegated, self._delegated = self._delegated, []
+        delegated = self._delegated
+        self._delegated = []
         reason = "this node has skipped the versions that determine the outcome"
         return [
             self._answer(each, OutcomeKind.UNKNOWN, reason) for each in delegated if each.committed or not each.pending.answered
@@ -181,12 +183,14 @@ class Delegations:
 
     def _answer(self, delegated: Outstanding, kind: OutcomeKind, reason: str) -> Answer:
         """Returns the committed outcome if the request was found in history. Otherwise returns an outcome of ``kind``."""
-        pending, reach = delegated.pending, self._reach
+        pending = delegated.pending
+        reach = self._reach
         told = refusal(kind, pending, f"it was delegated to {delegated.owner}, and {reason}", reach.voters, reach.quorum)
         return Answer(pending.submitted.request.txn, delegated.committed or replace(told, sent=True))
 
     def _from_history(self, pending: Pending, request: Request, event: Committed) -> Outcome:
-        certificate, applied = event.certificate, {update.ref for update in request.updates}
+        certificate = event.certificate
+        applied = {update.ref for update in request.updates}
         refused = [update.ref for update in pending.submitted.request.updates if update.ref not in applied]
         return Outcome(
             OutcomeKind.COMMITTED,

@@ -31,7 +31,8 @@ class Turns:
 
     def on_lost(self, repository: RepoId, now: float) -> None:
         """Starts a pause. Pauses grow each time, but are shorter on the preferred voter."""
-        timing, reach = self._timing, self._reach
+        timing = self._timing
+        reach = self._reach
         longest_s = min(timing.backoff_s * 2**self.losses, timing.backoff_max_s)
         first = preferred(repository, reach.voters, [reach.me, *reach.peers]) == reach.me
         draw = (self._spread + self.losses * 0.618) % 1.0
@@ -40,7 +41,10 @@ class Turns:
 
     def pause_end(self, record: AcceptorRecord, seen_round: int) -> float:
         """Returns when the pause ends. A live rival gets time to finish its turn, and more if a large change is in doubt."""
-        timing, reach, activity, rival = self._timing, self._reach, self._activity, record.promised.node
+        timing = self._timing
+        reach = self._reach
+        activity = self._activity
+        rival = record.promised.node
         if rival == reach.me or rival in reach.suspected or reach.alive < reach.voters.majority:
             return max(self.resume_at, activity.rival_until)
         extra_s = timing.extra_s(record.in_doubt)
@@ -52,7 +56,8 @@ class Turns:
         """Whether the owner of the highest round has had its turn. The turn ends when this node accepts a client change from
         the owner, because a new claim would then finish that change instead of undoing it. If the quorum is larger than a
         majority, the turn lasts until the change is decided, because voting may then take longer than a claim."""
-        accepted, promised = record.accepted, record.promised
+        accepted = record.accepted
+        promised = record.promised
         if self._reach.quorum > self._reach.voters.majority and record.in_doubt is not None:
             return False
         if self._clients.doubt and self._clients.shared:

@@ -119,12 +119,14 @@ class Voter:
             case _:
                 pass
         self._on_time(now)
-        out, self._out = self._out, []
+        out = self._out
+        self._out = []
         return out
 
     def status(self, applied: int, set_aside: str = "") -> Status:
         """Return the reply to a read's query (R5). The reply does not count if this node is no longer a voter (P7)."""
-        record, voters = self.record, self.register.voters
+        record = self.record
+        voters = self.register.voters
         if self.abstains is Reason.SUPERSEDED:
             set_aside = set_aside or self.abstains.sentence()
         return Status(
@@ -177,7 +179,8 @@ class Voter:
 
     def _check_other_set(self, session: VoterSession) -> None:
         """Handle a request for another voter set (P1). Answer ``moved`` if this voter is ahead, or catch up if it is behind."""
-        message, register = session.message, self.register
+        message = session.message
+        register = self.register
         ballot = message.certificate.ballot if isinstance(message, Commit) else message.ballot
         committed = _committed_by(message)
         if ballot.set_number < register.voters.number:
@@ -239,7 +242,8 @@ class Voter:
 
     def _check_prepare(self, session: VoterSession, message: Prepare | Abort) -> None:
         """Validate a prepare or an abort. The journal repeats these checks when it writes the acceptance (V2, V4)."""
-        record, ballot = self.record, message.ballot
+        record = self.record
+        ballot = message.ballot
         change = message.change if isinstance(message, Prepare) else None
         base = change.base if change else message.base if isinstance(message, Abort) else record.committed
         position = self.register.position
@@ -406,7 +410,9 @@ class Voter:
     def _keep_alive(self, now: float) -> float:
         """Tells each coordinator whose request has waited for a while that this voter is working on it (C14). Returns when the
         next keepalives are due."""
-        timing, latest, since = self._timing, dict[NodeId, Ballot](), math.inf
+        timing = self._timing
+        latest = dict[NodeId, Ballot]()
+        since = math.inf
         for session in self._sessions.values():
             if isinstance(session.message, Prepare) and session.message.change.base.version < self.register.position.version:
                 continue  # that version is decided, so nobody needs to wait for its round

@@ -236,7 +236,8 @@ class Change(_Remembered):
             raise ValueError("a creation must have a name and a voter set, and other changes must have neither")
         if creates and RepositoryName.parse(self.name).key != self.repository:
             raise ValueError("the repository name does not match the change's repository ID")
-        replacing, marks = self.kind in REPLACING, self.kind is ChangeKind.MARK
+        replacing = self.kind in REPLACING
+        marks = self.kind is ChangeKind.MARK
         for request in self.requests:
             if request.object_format is not UNSET and not creates:
                 raise ValueError("only a creation may choose an object format")
@@ -253,7 +254,8 @@ class Change(_Remembered):
                 raise ValueError("the change's kind does not match its update of large files or locks")
             if request.lfs and not request.lfs.adds and len(self.requests) > 1:
                 raise ValueError("a change that drops files or changes a lock must have exactly one request")
-            hands_over, labels = request.handover is not UNSET, request.label is not UNSET
+            hands_over = request.handover is not UNSET
+            labels = request.label is not UNSET
             if hands_over != (self.kind is ChangeKind.HANDOVER) or labels != (self.kind is ChangeKind.LABEL):
                 raise ValueError("the change's kind does not match its handover or label")
             if (hands_over or labels) and (len(self.requests) > 1 or request.updates or request.head or request.packs):

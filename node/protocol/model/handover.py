@@ -23,9 +23,11 @@ class Handover:
         if self.old != in_force or self.new.number != in_force.number + 1:
             return "the voters have changed meanwhile"
         if self.new.nodes_version < in_force.nodes_version:
-            own, present = self.new.nodes_version, in_force.nodes_version
+            own = self.new.nodes_version
+            present = in_force.nodes_version
             return f"it was computed from version {own} of the node list, the present voters from {present}"
-        old, new = set(self.old.nodes), set(self.new.nodes)
+        old = set(self.old.nodes)
+        new = set(self.new.nodes)
         added_max = 2 if len(old) == 1 and old < new else 1
         if len(new - old) > added_max or len(old - new) > 1:
             return "a handover adds, removes or replaces one voter"

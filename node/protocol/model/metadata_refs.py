@@ -17,7 +17,8 @@ from node.protocol.model.names import HIDDEN_PREFIX
 from node.protocol.model.refs import RefTable
 
 METADATA_PREFIX = f"{HIDDEN_PREFIX}metadata/"
-STATUSES_PREFIX, RELEASES_REF = f"{METADATA_PREFIX}statuses/", RefName(f"{METADATA_PREFIX}releases")
+STATUSES_PREFIX = f"{METADATA_PREFIX}statuses/"
+RELEASES_REF = RefName(f"{METADATA_PREFIX}releases")
 TREE_LEVEL_REF = RefName(f"{METADATA_PREFIX}level-4")
 RESTORE_OPTION = b"restore-metadata"
 """The push option that lets ``gitquorum restore`` create metadata refs. Only a cluster admin may use the option."""

@@ -76,7 +76,8 @@ class Draft:
     def copy(self) -> "Draft":
         """Return an independent copy, on which updates can be tried."""
         twin = Draft(self._refs, self.head)
-        twin._changes, twin._more_below = {**self._changes}, {**self._more_below}
+        twin._changes = {**self._changes}
+        twin._more_below = {**self._more_below}
         return twin
 
     def refuses(self, update: RefUpdate) -> str | None:

@@ -161,7 +161,8 @@ class Register:
                 packs[name] = None
             for pack in request.packs:
                 packs[pack.name] = ListedPack(pack, version)
-        table, listed = self.refs.changed(refs), self.packs.changed(packs)
+        table = self.refs.changed(refs)
+        listed = self.packs.changed(packs)
         rest = self.marked, self.files, self.dropped, self.locks, self.labeled, self.chosen_format or change.chosen_format
         return Register(
             self.repository, self.voters, at, self.exists, self.name, head, table, self.deleted_at_version, listed, *rest
@@ -169,7 +170,8 @@ class Register:
 
     def _after_lfs(self, updates: list[LfsUpdate], at: Position, version: int) -> "Register":
         files = self.files.changed({name: new for update in updates for name, new in update.files_after(version).items()})
-        dropped, locks = version if updates[0].drops else self.dropped, self.locks.changed(updates[0].locks_after())
+        dropped = version if updates[0].drops else self.dropped
+        locks = self.locks.changed(updates[0].locks_after())
         return replace(self, position=at, files=files, dropped=dropped, locks=locks)
 
     def refuses(self, change: Change) -> str | None:

@@ -38,25 +38,34 @@ class Table(Mapping[Key, Value]):
         """Return a copy with these changes applied. ``None`` deletes a key."""
         if not changes:
             return self
-        length, total = self.count, self.sum
+        length = self.count
+        total = self.sum
         for key, new in changes.items():
             if (old := self.get(key)) is not None:
-                length, total = length - 1, total - entry_hash(key, old)
+                length = length - 1
+                total = total - entry_hash(key, old)
             if new is not None:
-                length, total = length + 1, total + entry_hash(key, new)
+                length = length + 1
+                total = total + entry_hash(key, new)
         twin = object.__new__(type(self))
-        twin._large, twin._small, twin.count, twin.sum = self._large, {**self._small, **changes}, length, total % MODULUS
+        twin._large = self._large
+        twin._small = {**self._small, **changes}
+        twin.count = length
+        twin.sum = total % MODULUS
         if length <= SMALL_MAX or len(twin._small) > SMALL_MAX:
-            twin._large, twin._small = twin._flattened(), {}
+            twin._large = twin._flattened()
+            twin._small = {}
         return twin
 
     def keys_changed_since(self, earlier: Self) -> set[Key]:
         """Return the keys whose values differ from ``earlier``. This needs a full scan only if the layers have been merged."""
         if self._large is earlier._large:
-            ours, theirs = self._small, earlier._small
+            ours = self._small
+            theirs = earlier._small
             keys = {key for key, value in ours.items() if theirs.get(key, self) is not value} | (theirs.keys() - ours.keys())
             return {key for key in keys if self.get(key) != earlier.get(key)}
-        before, after = earlier._flattened(), self._flattened()
+        before = earlier._flattened()
+        after = self._flattened()
         moved = {key for key, value in after.items() if (old := before.get(key)) is not value and old != value}
         return moved | (before.keys() - after.keys())
 

@@ -36,7 +36,8 @@ class Now(NamedTuple):
 
     @classmethod
     def between(cls, earliest_ms: float, own_ms: int, latest_ms: float) -> "Now":
-        earliest_ms, latest_ms = int(min(max(earliest_ms, 0), END_MS)), int(min(max(latest_ms, 0), END_MS))
+        earliest_ms = int(min(max(earliest_ms, 0), END_MS))
+        latest_ms = int(min(max(latest_ms, 0), END_MS))
         return cls(earliest_ms, min(max(own_ms, earliest_ms), latest_ms), latest_ms)
 
     @classmethod

@@ -115,7 +115,8 @@ class HashTree:
 
     def put(self, repository: RepoId, position: Position | None) -> None:
         """Set the position of ``repository``. ``None`` removes it."""
-        path, before = _path(repository), self.get(repository)
+        path = _path(repository)
+        before = self.get(repository)
         if before == position:
             return
         self._cells.set_leaf(path, repository, position)

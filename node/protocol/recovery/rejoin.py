@@ -184,7 +184,8 @@ class Rejoin:
                 pass
         self._on_time(now)
         self._wake(now)
-        out, self._out = self._out, []
+        out = self._out
+        self._out = []
         return out
 
     @property
@@ -314,7 +315,10 @@ class Rejoin:
             self._again(f"a majority of some repository's voters needs {', '.join(sorted(missing))} too", now)
             return
         self._move(RejoinTrigger.LISTED)
-        self._to_restore, self._restoring, self._tries, self._learned = restores, {}, {}, 0
+        self._to_restore = restores
+        self._restoring = {}
+        self._tries = {}
+        self._learned = 0
         self._restore_more()
 
     def _stale(self) -> frozenset[NodeId]:

@@ -39,9 +39,11 @@ class Snapshot:
 
     def page(self, number: int) -> SnapshotPage:
         value = self.register
-        start, end = number * REFS_PER_PAGE, (number + 1) * REFS_PER_PAGE
+        start = number * REFS_PER_PAGE
+        end = (number + 1) * REFS_PER_PAGE
         refs = value.refs.part(start, end)
-        files, locks = tuple(islice(value.files.values(), start, end)), tuple(islice(value.locks.values(), start, end))
+        files = tuple(islice(value.files.values(), start, end))
+        locks = tuple(islice(value.locks.values(), start, end))
         listed = islice(value.packs.values(), number * PACKS_PER_PAGE, (number + 1) * PACKS_PER_PAGE)
         more = _entries(value) > end or len(value.packs) > (number + 1) * PACKS_PER_PAGE
         outline = Outline(
@@ -86,7 +88,8 @@ def proved(
     outline = pages[0].outline
     if outline is None or outline.entry.change.repository != repository:
         raise HistoryRefused(f"the reply is not a snapshot of {repository}")
-    change, certificate = outline.entry.change, outline.entry.certificate
+    change = outline.entry.change
+    certificate = outline.entry.certificate
     position = change.position
     if certificate is None and position not in known_committed:
         raise HistoryRefused(f"there is no proof that version {position.version} is committed")

@@ -92,13 +92,16 @@ class Transactions:
     def delegated(self, txn: TxnId) -> None:
         """Record that a voter is taking over the transaction. That voter will count it in its own metrics (P15)."""
         if (running := self._running.get(txn)) is not None:
-            running.delegated, running.times = True, None
+            running.delegated = True
+            running.times = None
 
     def delegated_to_owner(self, txn: TxnId, version: int) -> None:
         """Record that this attempt is being sent to the round's owner. ``version`` is this node's current version (C9)."""
         self._report.delegations += 1
         if (running := self._running.get(first_try(txn))) is not None:
-            running.delegated_to_owner, running.times, running.last_try = True, None, (txn, DELEGATED + version)
+            running.delegated_to_owner = True
+            running.times = None
+            running.last_try = (txn, DELEGATED + version)
             running.watch.enter("prepare", self._clock.now())
 
     def with_vote_times(self, txn: TxnId, outcome: Outcome) -> Outcome:
@@ -108,7 +111,8 @@ class Transactions:
 
     def proposed(self, op: AcceptOp) -> None:
         """Record that this node starts writing its own proposal. If it proposes "no change", the last attempt is abandoned."""
-        ballot, now = op.ballot, self._clock.now()
+        ballot = op.ballot
+        now = self._clock.now()
         if op.change is None:
             if (given_up := self._ballots.get((op.repository, ballot.round, ballot.attempt - 1))) is not None:
                 given_up.close("abort", now)

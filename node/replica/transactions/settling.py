@@ -52,7 +52,9 @@ class Settling:
     """Answers this node's incoming queries about transaction outcomes."""
 
     def __init__(self, env: Environment, journal: Journal, cluster: ClusterView) -> None:
-        self._env, self._journal, self._majority = env, journal, cluster.majority
+        self._env = env
+        self._journal = journal
+        self._majority = cluster.majority
         self._reader = Reader(env, cluster)
         self._settled_at: BoundedDict[RepoId, float] = BoundedDict(REPOSITORIES_MAX)
 
@@ -137,7 +139,8 @@ class Settling:
         return ballot if ballot.node == me and ballot > above and alike >= voters.blocking else None
 
     def _throttled(self, replica: ReplicaHost, propose: Callable[[], None]) -> None:
-        now, last_at = self._env.clock.now(), self._settled_at.get(replica.repository)
+        now = self._env.clock.now()
+        last_at = self._settled_at.get(replica.repository)
         if last_at is None or now - last_at >= SETTLE_EVERY_S:
             self._settled_at[replica.repository] = now
             propose()

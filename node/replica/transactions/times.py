@@ -31,7 +31,8 @@ class Stopwatch:
     def enter(self, phase: str, now: float) -> None:
         """End the current phase, and begin ``phase``."""
         self.phases_ms[self.phase] = round(self.phases_ms.get(self.phase, 0.0) + (now - self.since) * 1000, 3)
-        self.phase, self.since = phase, now
+        self.phase = phase
+        self.since = now
 
 
 @dataclass(slots=True)
@@ -61,9 +62,13 @@ class BallotTimes:
             return None
         after_ms = round((now - self.asked_at) * 1000, 3)
         if isinstance(reply, Vote):
-            word, held_ms, disk_ms = _WORDS.get(reply.kind, "undecided"), reply.held_ms, reply.disk_ms
+            word = _WORDS.get(reply.kind, "undecided")
+            held_ms = reply.held_ms
+            disk_ms = reply.disk_ms
         else:
-            word, held_ms, disk_ms = "refused", None, None
+            word = "refused"
+            held_ms = None
+            disk_ms = None
         report = self.heard[peer] = VoterReport(peer, word, reply.reason, after_ms, held_ms, disk_ms, not self.open)
         return report
 

@@ -70,7 +70,8 @@ class Distributor:
         """Copy large packs to a quorum before the vote (O3). Return "" or an error message. ``Stage`` explains the options.
         The ``copied`` callback is called with the number of bytes that each peer has copied."""
         message = Stage(register.repository, packs, (self._config.me,), replaces, version, marked, parent, part)
-        voters, quorum = register.voters, self._nodes.quorum(register.repository, register.voters)
+        voters = register.voters
+        quorum = self._nodes.quorum(register.repository, register.voters)
         suspected = self._peers.suspected.intersection(voters.nodes)
         peers = [node for node in voters.others(self._config.me) if node not in suspected]
         own = int(self._config.me in voters.nodes)  # this node counts only if it is a voter (P15)
@@ -121,7 +122,8 @@ class Distributor:
 
     async def _stage_on(self, peer: NodeId, message: Stage, copied: Callable[[int], None]) -> str:
         """Stage the packs on ``peer``, and return "" or an error. Give up if the transfer stalls or the peer is silent."""
-        packs, size = message.packs, sum(pack.size_bytes for pack in message.packs)
+        packs = message.packs
+        size = sum(pack.size_bytes for pack in message.packs)
         stall_s = self._config.stage_stall_timeout_s + size / CHECKED_BYTES_PER_S
         patience_s = stall_s + (REPACK_S + size / REPACK_BYTES_PER_S if message.replaces else 0)
         transfer = _Transfer(heard_at := self._clock.now())

@@ -138,7 +138,8 @@ class FileCopies:
         """Download a file. If a peer fails, resume from another peer. If a resumed download is corrupt, start over."""
         first += incoming.holders if (incoming := self._transfers.bringing(file)) else ()
         others = sorted(self._holders, key=lambda node: node not in first)
-        holders, failures = list(dict.fromkeys(filter(None, (uploader, *others)))), dict[NodeId, str]()
+        holders = list(dict.fromkeys(filter(None, (uploader, *others))))
+        failures = dict[NodeId, str]()
         arriving: IncomingFile | None = None
         try:
             for holder in islice(holders, 2 * len(holders)):
@@ -239,7 +240,9 @@ def _upload_of(request: Request) -> str:
 
 async def gathered(pieces: AsyncIterator[bytes]) -> AsyncIterator[bytes]:
     """Combine chunks into fewer, larger ones, because each chunk costs a call into a worker thread."""
-    clock, held, size = asyncio.get_running_loop().time, list[bytes](), 0
+    clock = asyncio.get_running_loop().time
+    held = list[bytes]()
+    size = 0
     due_at = clock() + WRITE_S
 
     def taken() -> bytes:
@@ -252,6 +255,7 @@ async def gathered(pieces: AsyncIterator[bytes]) -> AsyncIterator[bytes]:
         size += len(piece)
         if size >= WRITE_BYTES or len(held) >= WRITE_PIECES or clock() >= due_at:
             yield taken()
-            size, due_at = 0, clock() + WRITE_S
+            size = 0
+            due_at = clock() + WRITE_S
     if size:
         yield taken()

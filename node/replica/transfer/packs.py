@@ -34,14 +34,18 @@ class Packs:
     ) -> None:
         """If the listed holders cannot provide a pack, the ``voters`` are asked. By default, all other nodes are asked."""
         self._voters = voters or (lambda: cluster.nodes.others)
-        self._config, self._storage, self._cluster, self._transfers = config, storage, cluster, transfers
+        self._config = config
+        self._storage = storage
+        self._cluster = cluster
+        self._transfers = transfers
         self._repository = repository
         self._collected = 0
         """The start version of the last garbage collection whose packs are known to be gone from the folder."""
 
     async def is_collected(self, on_disk: Register, committed: Callable[[], Register]) -> bool:
         """Whether all collected objects are now invisible to new git processes (K3). Raises ``StorageError``."""
-        marked, obsolete_packs = on_disk.marked, self._storage.store.obsolete_packs
+        marked = on_disk.marked
+        obsolete_packs = self._storage.store.obsolete_packs
         if marked not in (0, self._collected) and obsolete_packs is not None and not on_disk.marked_packs:
             shown = (await obsolete_packs.survey(on_disk.name)).shown
             if committed().marked == marked and all(name in committed().packs for name in shown):

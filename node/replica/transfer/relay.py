@@ -35,7 +35,8 @@ class _Relay:
     """The state of one upload that is being relayed."""
 
     def __init__(self, file: LargeFile, arriving: IncomingFile, peers: list[NodeId], own: int, quorum: int) -> None:
-        self.own, self.quorum = own, quorum
+        self.own = own
+        self.quorum = quorum
         self.file = file
         self.arriving = arriving
         self.sent = dict.fromkeys(peers, 0)
@@ -48,7 +49,8 @@ class _Relay:
         self._moved = asyncio.Event()
 
     def move(self) -> None:
-        moved, self._moved = self._moved, asyncio.Event()
+        moved = self._moved
+        self._moved = asyncio.Event()
         moved.set()
 
     async def until(self, claim: Callable[[], bool], stall_s: float | None = None) -> None:
@@ -62,7 +64,10 @@ class Relays:
     """Relays the uploads that arrive at this node to the other voters."""
 
     def __init__(self, config: Config, store: ObjectStore, cluster: ClusterView, files: FileCopies) -> None:
-        self._config, self._store, self._cluster, self._files = config, store, cluster, files
+        self._config = config
+        self._store = store
+        self._cluster = cluster
+        self._files = files
         self._relays: dict[str, _Relay] = {}
 
     def obstacle(self, register: Register) -> str:
@@ -79,7 +84,9 @@ class Relays:
         asking = Tasks()
         if obstacle := self.obstacle(register):
             raise NoQuorum(obstacle)
-        repository, voters, me = register.repository, register.voters, self._config.me
+        repository = register.repository
+        voters = register.voters
+        me = self._config.me
         peers = [node for node in voters.others(me) if node not in self._cluster.peers.suspected]
         with closing(await self._store.files.begin(file)) as arriving:
             relay = self._relays[upload] = _Relay(

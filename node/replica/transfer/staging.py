@@ -23,7 +23,8 @@ class Staging:
     def __init__(
         self, store: ObjectStore, files: FileCopies, packs: Packs, feed: Callable[[Event], None], tasks: Tasks
     ) -> None:
-        self._store, self._files = store, files
+        self._store = store
+        self._files = files
         self._packs = packs
         self._feed = feed
         self._tasks = tasks

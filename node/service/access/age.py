@@ -90,7 +90,8 @@ class AccessAge:
         """Restore the confirmation that was saved before a restart. This node must have applied its version. The age depends
         on wall-clock time, so the peers' clocks are consulted too. A timestamp in the future counts as expired."""
         clock = self._clock
-        now, latest_s = clock.instant(), clock.among_known().latest_ms / 1000
+        now = clock.instant()
+        latest_s = clock.among_known().latest_ms / 1000
         if self._confirmation.asked_at is None and stamp.wall_s <= now.wall_s:
             age_s = max(now.wall_s, latest_s) - stamp.wall_s
             self._confirmation.renew(Instant(now.boot_s - age_s, stamp.wall_s))

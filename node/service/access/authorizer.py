@@ -111,7 +111,9 @@ class Access:
         self.changed = asyncio.Event()
         """Set when ``state`` has changed. The webhooks wait for it, and clear it."""
         self.uses = RecentUses()
-        self._env, self._storage, self._cluster = env, storage, cluster
+        self._env = env
+        self._storage = storage
+        self._cluster = cluster
         self._replicas = replicas
         self._read_repair = read_repair
         self._reader = Reader(env, cluster)
@@ -128,7 +130,8 @@ class Access:
         self._started_at = env.clock.now()
         self._age = AccessAge(env, stamp)
         self._queried_at = float("-inf")
-        self._querying, self._applying = asyncio.Lock(), asyncio.Lock()
+        self._querying = asyncio.Lock()
+        self._applying = asyncio.Lock()
         self._next: asyncio.Task[bool] | None = None
         self._failures = 0
         self._logged: set[str] = set()
@@ -164,7 +167,8 @@ class Access:
         if tickets and secret.startswith(lfs_tickets.PREFIX):
             return lfs_tickets.credential(secret, self._env.config.cluster, time, self._env.signer.verify)
         if secret.startswith(operators.PREFIX):
-            config, signer = self._env.config, self._env.signer
+            config = self._env.config
+            signer = self._env.signer
             called = request.via if (request := current()) and request.via else config.me
             return operators.credential(secret, config.cluster, called, time, signer.verify)
         if logins.is_jwt(secret):
@@ -175,7 +179,8 @@ class Access:
         """Issues a Git LFS ticket, which may be empty. See ``access/tickets.py``. Raises ``AccessRefused``."""
         if (credential.only or not credential.key) and self.time.doubt_ms >= 1000 * lfs_tickets.LIFETIME_S:
             return ""  # an HTTP client can repeat its own credential instead
-        config, now_s = self._env.config, self._issued_at_s(lfs_tickets.LIFETIME_S)
+        config = self._env.config
+        now_s = self._issued_at_s(lfs_tickets.LIFETIME_S)
         repository = self._catalog.lists.home_id(repository)
         return lfs_tickets.issue(credential, repository, right, config.cluster, config.me, now_s, self._env.signer.sign)
 
@@ -183,7 +188,8 @@ class Access:
         """Returns the credential for the secret entered in the sign-in form: a token, or the secret from ``gitquorum open``."""
         if not secret.startswith(operators.PREFIX):
             return Credential.of(secret)
-        cluster, verify = self._env.config.cluster, self._env.signer.verify
+        cluster = self._env.config.cluster
+        verify = self._env.signer.verify
         return operators.credential(secret, cluster, operators.PAGE, self.time, verify)
 
     def begin_session(self, credential: Credential) -> str:
@@ -202,7 +208,8 @@ class Access:
 
     def seal(self, form: Form, words: Sequence[str], lifetime_s: int) -> str:
         """Returns a signed cookie that contains ``words``. Any node can read it with ``unseal`` until it expires."""
-        config, ends_s = self._env.config, self._issued_at_s(lifetime_s) + lifetime_s
+        config = self._env.config
+        ends_s = self._issued_at_s(lifetime_s) + lifetime_s
         return form.seal([quote(word) for word in words], config.cluster, config.me, ends_s, self._env.signer.sign)
 
     def unseal(self, form: Form, cookie: str) -> list[str] | None:
@@ -241,14 +248,16 @@ class Access:
     def _may_be_recovered(self, repository: RepoId) -> bool:
         """Whether the repository may have been recovered: it has no majority, its lost voters were drained, and the repository
         list still has a majority. A mere outage does not qualify, because it must not slow down local reads."""
-        silent, listing = self._cluster.peers.silent, self._catalog.get(repository)
+        silent = self._cluster.peers.silent
+        listing = self._catalog.get(repository)
         if not silent or listing is None or silent.intersection(self._catalog.wanted(repository)):
             return False
 
         def lost(voters: VoterSet) -> bool:
             return len(set(voters.nodes) - silent) < voters.majority
 
-        replica, known = self._replicas.peek(repository), self._cluster.locator.known.get(repository, listing.voters)
+        replica = self._replicas.peek(repository)
+        known = self._cluster.locator.known.get(repository, listing.voters)
         newest = replica.voters if replica and replica.voters.number > known.number else known
         return lost(newest) and not lost(self.voters or self._catalog.founders)
 
@@ -256,7 +265,8 @@ class Access:
         """Returns the outpost that serves this repository to this node's clients, or ``name`` if there is no such outpost."""
         if not (isinstance(name, Resolved) and name.has_outposts):
             return name
-        listing, request = self._catalog.get(name.key), current()
+        listing = self._catalog.get(name.key)
+        request = current()
         outpost = listing.outpost_in(self._cluster.nodes.region) if listing else None
         if outpost is None:
             return name
@@ -408,7 +418,8 @@ class Access:
         """Adopts a peer's confirmation (B6). Only non-voters do this. Voters always query a majority themselves."""
         if not pong.access:
             return
-        (version, age_s), replica = pong.access, self._replicas.peek(ACCESS_REPOSITORY.key)
+        version, age_s = pong.access
+        replica = self._replicas.peek(ACCESS_REPOSITORY.key)
         usable = replica is not None and not (replica.votes or replica.aside or self._incomplete or self._storage.fence.refusal)
         if usable and 0 < version <= self._version:
             self._age.adopt(version, age_s, self._cluster.peers.heartbeats.asked_at(peer))
@@ -452,7 +463,8 @@ class Access:
     async def _confirm(self, limit_s: float | None = None) -> bool:
         """Waits for a new query. A read gives up on silence by itself, but this one may have to wait for an earlier query. If
         that query fails, the caller does not sit through the same silence again."""
-        query, failures = self._shared_query(), self._failures
+        query = self._shared_query()
+        failures = self._failures
         with suppress(TimeoutError):
             async with asyncio.timeout(self._limit_s if limit_s is None else limit_s):
                 while not (await asyncio.wait([query], timeout=QUERY_TIMEOUT_S))[0]:
@@ -477,7 +489,8 @@ class Access:
                 asked_at = clock.instant()
                 await self._apply(await self._reader.linearizable(replica))
             except NodeError as error:
-                self._failure, self._failures = str(error), self._failures + 1
+                self._failure = str(error)
+                self._failures = self._failures + 1
                 if self._is_new("known"):
                     log.info("access rights not known", reason=str(error))
                 return False
@@ -495,7 +508,8 @@ class Access:
         """Read the records that have changed."""
         incarnation = self._storage.journal.identity.incarnation
         async with self._applying:
-            refs, version = register.refs, register.position.version
+            refs = register.refs
+            version = register.position.version
             follower = self._follower if refs.resident is not refs else None
             again = self._incomplete or (follower and (follower.damaged or not self._on_disk))
             if version < self._version + (not again):
@@ -518,7 +532,9 @@ class Access:
             self._unread = frozenset(ref for ref in changed if ref in refs and refs[ref].oid not in blobs)
             if version > self._version:
                 self._queried_at = float("-inf")  # skip the pause, so that a client who just lost access is refused at once
-            self.refs, self._loaded, self._on_disk = refs, (incarnation, version), bool(followed)
+            self.refs = refs
+            self._loaded = (incarnation, version)
+            self._on_disk = bool(followed)
             listed = [tag for tag in read if tag.startswith(LIST_PREFIXES)]
             self._catalog.advance(stored.lists, version, listed, followed.index if followed else None)
             self._note_unreadable(read)

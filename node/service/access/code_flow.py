@@ -144,7 +144,8 @@ async def _redeem(
 ) -> Fields:
     """Exchanges the code for tokens. An issuer does not publish which authentication method a client is registered with, so
     this function tries each method that the issuer supports."""
-    url, tokens = metadata.token_endpoint or "", dict[str, Any]()
+    url = metadata.token_endpoint or ""
+    tokens = dict[str, Any]()
     for headers, fields in _authentications(issuer, metadata, now):
         body = WebApplicationClient(issuer.client_id).prepare_request_body(
             code, attempt.redirect_uri, include_client_id=not headers, code_verifier=attempt.verifier, **fields
@@ -161,7 +162,8 @@ async def _redeem(
 
 def _authentications(issuer: Issuer, metadata: Metadata, now: Now) -> Iterator[tuple[dict[str, str], dict[str, str]]]:
     """Yields the headers and form fields of each way to authenticate the client (OpenID Connect Core 1.0, section 9)."""
-    client, secret = issuer.client_id, issuer.client_secret
+    client = issuer.client_id
+    secret = issuer.client_secret
     if not secret:
         yield {}, {}
         return
@@ -183,7 +185,8 @@ async def _verify(issuers: Issuers, issuer: Issuer, attempt: Attempt, id_token: 
     """Validates an ID token (OpenID Connect Core 1.0, section 3.1.3.7)."""
     if id_token.count(".") == 4:
         raise SignInRefused(f"{issuer.name} encrypted the ID token: ask an operator to turn that off for this client")
-    by, claimed = await issuers.credential(id_token, now, id_token_of=issuer), logins.claimed(id_token)
+    by = await issuers.credential(id_token, now, id_token_of=issuer)
+    claimed = logins.claimed(id_token)
     if by.login is None or claimed is None:
         raise SignInUnavailable(by.unsure) if by.unsure else SignInRefused(by.flaw)
     if claimed.claims.get("nonce") != attempt.nonce or claimed.claims.get("azp") not in (None, issuer.client_id):
@@ -213,7 +216,8 @@ async def _claim(sources: ClaimSources, name: str) -> object:
     try:
         return await sources.claim(name)
     except ClaimWithheld as error:
-        issuer, subject = sources.issuer.name, sources.id_token["sub"]
+        issuer = sources.issuer.name
+        subject = sources.id_token["sub"]
         log.warning("claim of an issuer not read", issuer=issuer, subject=subject, claim=name, advice=str(error))
         problem = f"{issuer} left the claim {name} out of your login, so your account and groups are unchanged"
         raise SignInRefused(f"{problem}: ask an operator to {error}") from error

@@ -42,7 +42,8 @@ async def read(
     """Sends a GET, or a POST of ``body``. Returns the response's body if its status is one of ``statuses``."""
     if not is_protected(url):
         raise BadAnswer(f"{url} does not begin with https://")
-    method, proxy = "POST" if body else "GET", proxy_options(url)
+    method = "POST" if body else "GET"
+    proxy = proxy_options(url)
     async with session.request(method, url, headers=headers, data=body, allow_redirects=False, **proxy) as response:
         if response.status not in statuses:
             raise BadAnswer(f"{url} answered {response.status}")

@@ -184,7 +184,8 @@ class IssuerKeys:
 
 
 async def _discover(issuer: Issuer) -> tuple[Metadata, logins.Keys]:
-    url, discovery = issuer.url, issuer.url.rstrip("/") + DISCOVERY
+    url = issuer.url
+    discovery = issuer.url.rstrip("/") + DISCOVERY
     async with client_session() as session:
         metadata = decoded(discovery, await read(session, discovery), Metadata)
         if metadata.issuer != url:

@@ -42,7 +42,11 @@ class LastUses:
     """Without a ``file``, and below the cluster level that allows one, uses are kept only in memory."""
 
     def __init__(self, access: Access, peers: Peers, journal: Journal, file: UseFile | None) -> None:
-        self._access, self._recent, self._peers, self._journal, self._file = access, access.uses, peers, journal, file
+        self._access = access
+        self._recent = access.uses
+        self._peers = peers
+        self._journal = journal
+        self._file = file
         self._complete_after = 0
         self._gap_at: float | None = peers.clock.now()
         """The monotonic time of a gap that has no date yet. Dating it takes a majority of the clocks."""
@@ -56,7 +60,8 @@ class LastUses:
         if not credentials:
             return {}
         identities = {label: identity_of(each) for label, each in credentials.items()}
-        query, others = UseQuery(tuple(identities.values())), self._peers.others
+        query = UseQuery(tuple(identities.values()))
+        others = self._peers.others
         reports: dict[NodeId, UseReport] = {}
 
         async def ask(peer: NodeId) -> None:
@@ -85,11 +90,16 @@ class LastUses:
 
     def _coverage(self) -> int | None:
         """Looks for new gaps. Returns the day after which the record is complete, or ``None`` if the time is unknown."""
-        now, state, time = self._peers.clock.now(), self._current_state(), self._access.time
+        now = self._peers.clock.now()
+        state = self._current_state()
+        time = self._access.time
         if state != self._cluster_state or self._recent.dropped:
-            self._gap_at, self._cluster_state, self._recent.dropped = now, state, False
+            self._gap_at = now
+            self._cluster_state = state
+            self._recent.dropped = False
         if self._gap_at is not None and time.agreed:
-            self._complete_after, self._gap_at = int(time.latest_ms - 1000 * (now - self._gap_at)) // DAY_MS, None
+            self._complete_after = int(time.latest_ms - 1000 * (now - self._gap_at)) // DAY_MS
+            self._gap_at = None
         return self._complete_after if self._gap_at is None else None
 
     # ------------------------------------------------------------ the file
@@ -102,7 +112,8 @@ class LastUses:
             self._on_failure(error)
             return
         if left and (left.boot + 1, left.cluster_state) == (self._journal.epochs.epoch.boot, self._cluster_state):
-            self._complete_after, self._gap_at = left.complete_after, None
+            self._complete_after = left.complete_after
+            self._gap_at = None
 
     async def run(self) -> None:
         """Saves new uses until this task is cancelled. After a failure, the next use causes another attempt."""
@@ -121,7 +132,8 @@ class LastUses:
     async def close(self) -> None:
         """Saves the last uses, and tells the next process that nothing is missing."""
         if self._file and self._allowed and not (self._access.open or self._journal.gone):
-            day, boot = self._coverage(), self._journal.epochs.epoch.boot
+            day = self._coverage()
+            boot = self._journal.epochs.epoch.boot
             try:
                 await self._save(self._file, None if day is None else Coverage(day, boot, self._cluster_state))
             except StorageError as error:
@@ -137,11 +149,13 @@ class LastUses:
 
     async def _prune(self, file: UseFile) -> None:
         """Once a day, forgets the credentials that no longer exist and have long been unused."""
-        today, after = self._access.time.earliest_ms // DAY_MS, ""
+        today = self._access.time.earliest_ms // DAY_MS
+        after = ""
         if today == self._pruned_on:
             return
         while page := await file.unused(today - KEPT_DAYS, after, FORGET_PAGE):
-            state, after = self._access.state, page[-1]
+            state = self._access.state
+            after = page[-1]
             if not self._access.known or state.unreadable:
                 return
             try:
@@ -157,7 +171,8 @@ class LastUses:
         self._failing, self._gap_at = True, self._peers.clock.now()
 
     def _current_state(self) -> str:
-        epoch, removed = self._journal.epochs.epoch, sorted(self._peers.nodes.current.having("removed"))
+        epoch = self._journal.epochs.epoch
+        removed = sorted(self._peers.nodes.current.having("removed"))
         return sha256(repr((epoch.journal, epoch.incarnation, removed)).encode()).hexdigest()
 
     @property

@@ -79,7 +79,9 @@ class _IndexedList:
     """One index file and its unsaved changes."""
 
     def __init__(self, file: IndexFile) -> None:
-        self.file, self.index, self.position = file, Index(file), file.position
+        self.file = file
+        self.index = Index(file)
+        self.position = file.position
         self.version = IndexVersion(self.index)
         self.rights = AccessState()
         """The records at ``position``, once they were followed in this process."""
@@ -123,7 +125,11 @@ class ListFollower:
         self, env: Environment, storage: Storage, replicas: Replicas, folder: IndexFolder, load: Callable[[], Awaitable[None]]
     ) -> None:
         """The ``load`` callback reloads the register after the list has moved to disk."""
-        self._env, self._storage, self._replicas, self._folder, self._load = env, storage, replicas, folder, load
+        self._env = env
+        self._storage = storage
+        self._replicas = replicas
+        self._folder = folder
+        self._load = load
         self._moving: asyncio.Task[None] | None = None
         self._move_at = -math.inf
         self._list: _IndexedList | None = None
@@ -163,7 +169,8 @@ class ListFollower:
         """
         if not self._opened:
             file = await self._folder.open()
-            self._list, self._opened = self._list or (_IndexedList(file) if file else None), True
+            self._list = self._list or (_IndexedList(file) if file else None)
+            self._opened = True
         if self._building is not None and not self._building.done():
             await self._build_once(register, BUILD_WAIT_S)
         self._checking = self._checking or self._tasks.spawn(self._check_regularly())
@@ -184,7 +191,8 @@ class ListFollower:
         ``limit_s``. Neither this timeout nor a cancellation stops the build. Raises ``ListUnreadable``."""
         now = self._env.clock.now()
         if self._building is None or self._building.done():
-            self._building, self._build_began_at = self._tasks.spawn(self._build_or_report(register)), now
+            self._building = self._tasks.spawn(self._build_or_report(register))
+            self._build_began_at = now
         left_s = None if limit_s is None else max(0.0, self._build_began_at + limit_s - now)
         if not (await asyncio.wait([self._building], timeout=left_s))[0]:
             raise ListUnreadable(BEING_BUILT)
@@ -195,7 +203,8 @@ class ListFollower:
 
     def move_if_due(self, register: Register) -> bool:
         """Starts moving names and rights from memory to disk if they belong there. Returns whether a move is running."""
-        refs, level = register.refs, self._storage.journal.levels.current.active
+        refs = register.refs
+        level = self._storage.journal.levels.current.active
         if self._moving is not None and not self._moving.done():
             return True
         due = register.exists and refs.resident is refs and belongs_on_disk(level, len(refs))
@@ -262,7 +271,8 @@ class ListFollower:
         return moves
 
     async def _advance(self, known: _IndexedList, register: Register, moves: Moves) -> Followed:
-        refs, unread = register.refs, known.unread
+        refs = register.refs
+        unread = known.unread
         if unread is None:
             unread = set(map(RefName, AccessState(index=FrozenIndex(known.index)).names(Term.UNREADABLE)))
         moves = {tag: (oid, oid) for tag in unread - moves.keys() if (oid := _oid(refs.get(tag)))} | moves
@@ -277,7 +287,8 @@ class ListFollower:
                 terms[term] = False
         known.unsaved |= {oid: blob for oid, blob in new.items() if blob != held[oid]}
         known.version, known.unread = known.version.updated(terms), {tag for tag in lost if after[tag] == b""}
-        known.position, known.register = register.position, register
+        known.position = register.position
+        known.register = register
         if self._saving is None or self._saving.done():
             self._saving = self._tasks.spawn(self._save())
         known.rights = known.rights.followed_by(StoredBlobs(refs, known.needed_blob, {}), FrozenIndex(known.version), moves)
@@ -298,7 +309,9 @@ class ListFollower:
         """Saves all pending changes. After a failure they stay in memory, and the next change triggers a retry."""
         while (known := self._list) is not None and known.position != known.file.position and not known.damaged:
             await asyncio.sleep(SAVE_DELAY_S)
-            terms, blobs, position = known.index.unsaved.copy(), known.unsaved.copy(), known.position
+            terms = known.index.unsaved.copy()
+            blobs = known.unsaved.copy()
+            position = known.position
             try:
                 await self._storage.journal.flush()  # after a crash, the index file is useless if it is ahead of the journal
                 await known.file.save(terms, blobs, position)
@@ -311,7 +324,8 @@ class ListFollower:
     # ------------------------------------------------------------ building and checking
 
     async def _build_or_report(self, register: Register) -> None:
-        began_at, self._failure = self._env.clock.now(), ""
+        began_at = self._env.clock.now()
+        self._failure = ""
         log.info("building the list index", version=register.position.version, refs=len(register.refs))
         try:
             self._list = await self._build(register)
@@ -322,7 +336,8 @@ class ListFollower:
             log.info("list index built", seconds=round(self._env.clock.now() - began_at, 1))
 
     async def _build(self, register: Register) -> _IndexedList:
-        file, refs = await self._folder.create(), iter(register.refs.items())
+        file = await self._folder.create()
+        refs = iter(register.refs.items())
         while (page := await _run(len(register.refs), _next_page, refs)) is not None:
             blobs, _ = await self._read(register, page.items())
             await file.save(await _run(len(page), _changes, {}, {tag: blobs[oid] for tag, oid in page.items()}), blobs, None)
@@ -358,7 +373,8 @@ def _next_page(refs: Iterator[tuple[RefName, Ref]]) -> dict[RefName, Oid] | None
 
 def _changes(before: Mapping[RefName, bytes | None], after: Mapping[RefName, bytes | None]) -> Changes:
     """Returns the terms to add and remove when these tags change. Raises ``ListUnreadable``."""
-    read, sides = cache(_decoded), (before, after)
+    read = cache(_decoded)
+    sides = (before, after)
     entries = ({key: read(blob) for tag, blob in each.items() if blob is not None and (key := key_of(tag))} for each in sides)
     rights = ({tag: blob for tag, blob in each.items() if is_access_tag(tag)} for each in sides)
     return changes_between(*entries) | term_changes(*rights)

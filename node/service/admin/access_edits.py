@@ -181,7 +181,8 @@ class AccessEdits:
     async def _apply(
         self, by: Credential, patch: Patch, expect: Check | None, basis: str, dry_run: bool, wikis: bool
     ) -> Edited:
-        result, notes = Edited(), list[str]()
+        result = Edited()
+        notes = list[str]()
 
         def wished(access: AccessState, who: Who) -> Changed:
             self._judge_all(by, dict.fromkeys(names, right_for(access, by, patch)))  # the token may have been replaced since
@@ -240,7 +241,8 @@ class AccessEdits:
 
         def wished(access: AccessState, who: Who) -> Changed:
             time = self._access.time
-            tokens, now = tokens_of(access.record(holder)), time.earliest
+            tokens = tokens_of(access.record(holder))
+            now = time.earliest
             new: dict[str, Token] = {}
             patches: dict[int, Patch] = {}
             for number, wish in enumerate(wishes):

@@ -50,7 +50,8 @@ class AccessLogReader:
         except RepositoryAbsent:
             return AccessLogPage((), None)
         since = max(since, register.deleted_at_version)  # in release c5eb477, this could be an ordinary repository
-        changes, updates = [], 0
+        changes = []
+        updates = 0
         for entry in await self._journal.history(ACCESS_REPOSITORY.key, since, limit):
             if updates >= UPDATES_PER_PAGE or entry.change.position.version > register.position.version:
                 break
@@ -74,7 +75,8 @@ class AccessLogReader:
         while since < until:  # the journal stops early if the changes are large
             entries = await self._journal.history(ACCESS_REPOSITORY.key, since, until - since)
             since = entries[-1].change.position.version if entries else until
-        changes, updates = list[Change](), 0
+        changes = list[Change]()
+        updates = 0
         for entry in reversed(entries):
             if updates >= UPDATES_PER_PAGE:
                 break
@@ -88,9 +90,11 @@ class AccessLogReader:
     async def version_before(self, register: Register, at_ms: int) -> int:
         """Returns the last version that was written before this time, by bisection. Different nodes' clocks time the
         changes, so the result is only as exact as those clocks agree. A skipped version counts as earlier."""
-        low, high = register.deleted_at_version, register.position.version
+        low = register.deleted_at_version
+        high = register.position.version
         while low < high:
-            middle, is_earlier = (low + high + 1) // 2, True
+            middle = (low + high + 1) // 2
+            is_earlier = True
             with suppress(HistorySkipped):
                 entries = await self._journal.history(ACCESS_REPOSITORY.key, middle - 1, 1)
                 is_earlier = any(entry.change.requests[0].at_ms < at_ms for entry in entries)

@@ -52,8 +52,11 @@ class HookReports:
 
     def state(self, access: AccessState, name: str, hook: Hook, now: datetime) -> HookState:
         """Returns a hook's state, counting only the repositories that ``hook`` lists and may read."""
-        sender, hook_id, short = self._sender, id_of(name, hook), name.removeprefix(PREFIX)
-        counted, backlog = islice(self._waiting[hook_id].items(), COUNTED_MAX), sender.backlogs.get(hook_id)
+        sender = self._sender
+        hook_id = id_of(name, hook)
+        short = name.removeprefix(PREFIX)
+        counted = islice(self._waiting[hook_id].items(), COUNTED_MAX)
+        backlog = sender.backlogs.get(hook_id)
         waited = [waited_s for repository, waited_s in counted if sender.delivery.ruling(hook, repository) is Ruling.ALLOWED]
         problems = [sender.delivery.obstacle(hook), sender.paused(hook_id)]
         if waited:

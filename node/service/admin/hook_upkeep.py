@@ -45,8 +45,12 @@ class HookUpkeep:
     def __init__(
         self, me: NodeId, clock: ClusterClock, peers: Peers, levels: LevelStore, access: Access, writer: ListWriter
     ) -> None:
-        self._me, self._clock, self._peers, self._levels = me, clock, peers, levels
-        self._access, self._writer = access, writer
+        self._me = me
+        self._clock = clock
+        self._peers = peers
+        self._levels = levels
+        self._access = access
+        self._writer = writer
 
     async def run(self) -> None:
         """Runs until cancelled."""

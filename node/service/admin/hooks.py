@@ -66,7 +66,8 @@ class HookService:
     """Manages the hooks of a cluster. Each method may raise ``AccessRefused`` and ``NameRefused``."""
 
     def __init__(self, clock: ClusterClock, levels: LevelStore, access: Access, edits: AccessEdits, sender: Sender) -> None:
-        self._clock, self._levels = clock, levels
+        self._clock = clock
+        self._levels = levels
         self._access = access
         self._edits = edits
         self._sender = sender
@@ -78,7 +79,8 @@ class HookService:
         """Adds a hook. For ``fields``, see ``update``. Raises ``HookExists`` and the errors of ``AccessEdits.edit``."""
         if self._access.open:
             raise RecordRefused('webhooks need access control, which this cluster does not use: set access = "tokens"')
-        record, made = hook_name(name), list[Hook]()
+        record = hook_name(name)
+        made = list[Hook]()
         repos = [await self._edits.present_name(by, each) if "/" in check_pattern(each) else each for each in repos]
         known = self._access.state
         repos = [each if known.lists.holder(each) else hook_edits.present_pattern(known, each) for each in repos]
@@ -172,7 +174,8 @@ class HookService:
         await self._access.try_refresh()  # without a majority, this node's own records are still useful
         name = repository and await self._edits.present_name(by, RepositoryName.parse(repository).key)
         who = await self._access.require(by, Right.ADMIN, SELF)
-        access, states = self._access.state, HookStates()
+        access = self._access.state
+        states = HookStates()
         if name:
             hooks = hook_listing.of_repository(access, who, name)
         else:
@@ -188,7 +191,8 @@ class HookService:
 
     def overview(self, limit: int) -> HookStates:
         """Returns some hooks for a cluster admin, beginning with those that have events waiting. It contacts no peer."""
-        access, states = self._access.state, HookStates()
+        access = self._access.state
+        states = HookStates()
         busy = islice((backlog.name for backlog in self._sender.backlogs if backlog.waiting), limit + 1)
         names = dict.fromkeys((*busy, *islice(access.names(Term.KIND, "hook"), limit + 1)))
         hooks: list[Named] = [(name, hook) for name in names if (hook := access.hook(name)) and not hook.ended]

@@ -46,7 +46,8 @@ PAGE = 1000
 """How many journal rows are added to the list in one write."""
 ENABLE_S = 20.0
 """How long a client waits for the lists to be enabled while a founder is silent. The work continues after this timeout."""
-POLL_S, RETRY_S = 0.05, 0.5
+POLL_S = 0.05
+RETRY_S = 0.5
 RACING_MAX = 7
 """With more founding nodes than this, the nodes take turns to write, because each competing claim is sent to all of them."""
 LAST_STEP_S = 5.0
@@ -81,7 +82,9 @@ class ListWriter:
     ) -> None:
         self._unlisted = 0
         """The number of running creations and deletions that have no entry in the list of repositories."""
-        self._env, self._storage, self._cluster = env, storage, cluster
+        self._env = env
+        self._storage = storage
+        self._cluster = cluster
         self._catalog = cluster.catalog
         self._access = access
         self._reads = reads
@@ -126,7 +129,8 @@ class ListWriter:
         """
         for _ in range(TRIES):
             await self._access.refresh()
-            old, tags = self._access.refs, edit(self._access.stored)
+            old = self._access.refs
+            tags = edit(self._access.stored)
             if all(content is None and tag not in old for tag, content in tags.items()):
                 return None
             outcome = await self.write(actor, admit, tags, old)
@@ -207,7 +211,8 @@ class ListWriter:
                 return {}
             if silent := self._cluster.peers.silent:
                 raise ReadUnavailable(f"cannot build the list of repositories until you start {', '.join(sorted(silent))}")
-            founders, days = msgspec.json.encode(self._catalog.founders.nodes), b"%d" % self._env.config.trash_days
+            founders = msgspec.json.encode(self._catalog.founders.nodes)
+            days = b"%d" % self._env.config.trash_days
             nodes = encode_nodes(self._cluster.nodes.first_list(self._env.config.replicas))
             return {NODES_KEY: nodes, ENABLED: founders, TRASH_DAYS: days}
 
@@ -260,7 +265,8 @@ class ListWriter:
             await self.update(SYSTEM, lambda lists: {} if lists.complete else {COMPLETE: b"true"})
 
     async def _record_step(self, step: str) -> None:
-        me, peers = self._env.config.me, self._cluster.peers
+        me = self._env.config.me
+        peers = self._cluster.peers
         while len(self._catalog.founders.nodes) > RACING_MAX:
             if next((node for node in self._late(step) if node not in peers.silent), me) == me or me not in self._late(step):
                 break
@@ -273,7 +279,8 @@ class ListWriter:
 
     async def _list_page(self, after: str) -> str | None:
         """Add a page of journal rows to the list. Return where the next page begins, or ``None`` after the last."""
-        journal, founders = self._storage.journal, self._catalog.founders
+        journal = self._storage.journal
+        founders = self._catalog.founders
         self._storage.fence.check()
         rows, more = await journal.epochs.records(after, PAGE, founders)
         names = {register.repository: register.name for register in await journal.repositories(after, len(rows))}

@@ -23,7 +23,10 @@ log = structlog.get_logger()
 
 class PartRemoval:
     def __init__(self, me: NodeId, cluster: ClusterView, access: Access, writer: ListWriter) -> None:
-        self._me, self._peers, self._access, self._writer = me, cluster.peers, access, writer
+        self._me = me
+        self._peers = cluster.peers
+        self._access = access
+        self._writer = writer
 
     async def run(self) -> None:
         """Runs until cancelled."""

@@ -50,8 +50,10 @@ class SignIns:
         directory: Directory,
         writer: ListWriter,
     ) -> None:
-        self._config, self._levels = config, levels
-        self._access, self._edits = access, edits
+        self._config = config
+        self._levels = levels
+        self._access = access
+        self._edits = edits
         self._directory = directory
         self._auth_time = AuthTimeSenders(levels, access, writer)
         self._redeeming = asyncio.Semaphore(REDEEMING_MAX)
@@ -67,7 +69,9 @@ class SignIns:
         """Completes a sign-in, and returns the credential if the account is enabled. May raise like ``AccessEdits.edit``."""
         if self._redeeming.locked():
             raise SignInUnavailable(f"{REDEEMING_MAX} sign-ins are in progress: try again in a moment")
-        issuers, now, needed = self._access.issuers, self._access.time, partial(self._needed_claims, issuer)
+        issuers = self._access.issuers
+        now = self._access.time
+        needed = partial(self._needed_claims, issuer)
         async with self._redeeming:
             login, claims = await code_flow.finish(issuers, issuer, attempt, query, now, needed=needed)
             await self._auth_time.observe(issuer, claims)
@@ -111,7 +115,8 @@ class SignIns:
         """Creates the account and updates its groups in one change. A sign-in that changes nothing writes nothing."""
         by = Credential(actor=f"operator/sign-in-{issuer.name}")
         await self._access.refresh()
-        state, name = self._access.state, ""
+        state = self._access.state
+        name = ""
         if issuer.create_accounts and not _account_of(state, login):
             _check_no_account(state, login, map(claims.get, (issuer.name_claim, "preferred_username", "email")))
             name = await self._new_name(issuer, login, claims.get(issuer.name_claim))
@@ -174,7 +179,8 @@ def _patch(access: AccessState, login: Login, new_name: str, new_subject: str, r
             raise SignInUnavailable("this node cannot read every access record: ask an operator")
         if new_name in access.records:
             raise _not_created(login, f"the name {new_name} is taken")
-        account, patch[new_name] = new_name, {"kind": "user", "links": {login.issuer: new_subject}}
+        account = new_name
+        patch[new_name] = {"kind": "user", "links": {login.issuer: new_subject}}
     if not account or ((user := access.user(account)) and user.disabled):
         return {}
     highest: dict[str, str | None] = {}

@@ -32,7 +32,8 @@ class Arrival:
     """Implements ``Fenced``."""
 
     def __init__(self, config: Config, peers: Peers) -> None:
-        self._me, self._peers = config.me, peers
+        self._me = config.me
+        self._peers = peers
         self._is_pod = bool(helm_release(urlsplit(config.urls[config.me]).hostname or ""))
         self._patience_s = math.inf if self._is_pod else PATIENCE * config.suspect_after_s
         self._entered_at = math.inf
@@ -40,7 +41,8 @@ class Arrival:
         self._pinged_by: set[NodeId] = set()
 
     async def leave(self, reason: str) -> None:
-        self._entered_at, self._counted = math.inf, False
+        self._entered_at = math.inf
+        self._counted = False
         self._pinged_by.clear()
 
     def enter(self) -> None:
@@ -66,7 +68,8 @@ class Arrival:
         waited_s = self._peers.clock.now() - self._entered_at
         if self._counted or waited_s >= self._patience_s:
             return ()
-        nodes, pongs = self._peers.nodes, self._pongs()
+        nodes = self._peers.nodes
+        pongs = self._pongs()
         near = [node for node in nodes.members_of(nodes.region) if node != self._me]
         if not pongs:
             return tuple(near) if self._is_pod and waited_s < ALONE_S else ()

@@ -27,7 +27,9 @@ class DelegatedWrites:
     def __init__(
         self, env: Environment, storage: Storage, files: FileCopies, replicas: Replicas, disk: Disk, tasks: Tasks
     ) -> None:
-        self._env, self._storage, self._files = env, storage, files
+        self._env = env
+        self._storage = storage
+        self._files = files
         self._replicas = replicas
         self._disk = disk
         self._tasks = tasks
@@ -88,7 +90,8 @@ class DelegatedWrites:
 
     async def _prepare(self, sender: NodeId, message: Delegate) -> str:
         """Catch up to the version at which the request was validated, and fetch its objects. Return "" or an error message."""
-        request, version = message.request, message.committed.version
+        request = message.request
+        version = message.committed.version
         replica = await self._replicas.get(message.repository)
         replica.catch_up(version, (sender,), message.committed)
         if not await replica.wait_applied(version, self._env.config.read_timeout_s) or replica.aside or not replica.votes:

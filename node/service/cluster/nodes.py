@@ -117,8 +117,12 @@ class NodeService:
         readiness: NodeReadiness,
         probe: Probe,
     ) -> None:
-        self._signer, self._storage, self._cluster, self._transfers = env.signer, storage, cluster, transfers
-        self._config, self._clock = env.config, env.clock
+        self._signer = env.signer
+        self._storage = storage
+        self._cluster = cluster
+        self._transfers = transfers
+        self._config = env.config
+        self._clock = env.clock
         self._nodes = cluster.nodes
         self._writer = writer
         self._keeper = keeper
@@ -139,7 +143,8 @@ class NodeService:
         return self._report(await self._keeper.survey())
 
     def _report(self, pongs: Mapping[NodeId, Pong]) -> ClusterReport:
-        nodes, me = self._nodes, self._config.me
+        nodes = self._nodes
+        me = self._config.me
         free = {node: pong.free_bytes for node, pong in pongs.items()} | {me: self._disk.free_bytes}
         told = {node: pong.progress for node, pong in pongs.items()} | {me: self._transfers.progress}
         behind = {node: pong.behind_s or 0.0 for node, pong in pongs.items()} | {me: self._readiness.behind_s}
@@ -198,7 +203,8 @@ class NodeService:
         self._check_sole_founder()
         if (now := self._clock.bounds()).doubt_ms >= 1000 * INVITATION_S:
             raise ReadUnavailable(UNDECIDED_EXPIRY)
-        record, now_s = self._checked(node, record), now.earliest_ms // 1000
+        record = self._checked(node, record)
+        now_s = now.earliest_ms // 1000
         text = self._invitation_text(node, record.url, now_s)
         invitation = Invitation(record, text.public_key, text.expires_at_s)
         await self._change(actor, partial(edits.invite, node=node, invitation=invitation, now_s=now_s))
@@ -244,7 +250,8 @@ class NodeService:
             return sealed
 
         def redeem(nodes: NodeList) -> NodeList:
-            invitation, now = nodes.invitations.get(node), self._clock.bounds()
+            invitation = nodes.invitations.get(node)
+            now = self._clock.bounds()
             if invitation is None or now.passed(1000 * invitation.expires_at_s) or not request.signed_by(invitation.public_key):
                 raise NodeChangeRefused(
                     "the invitation has expired, or was used or revoked; create a new one with: gitquorum node "
@@ -398,7 +405,8 @@ class NodeService:
 
     async def _check_empty(self, node: NodeId, version: int) -> None:
         """Checks that the node votes on no repository. If the node is up, it must also have deleted its copies (P8, P13)."""
-        catalog, began_at = self._cluster.catalog, self._clock.now()
+        catalog = self._cluster.catalog
+        began_at = self._clock.now()
         after, paused_at = self._paused.pop((node, version), ("", began_at))
         after = after if began_at - paused_at <= RESUME_S else ""
         advice = "follow the moves with: gitquorum node list --watch, and if they stop, run: gitquorum doctor"
@@ -415,7 +423,8 @@ class NodeService:
     async def _check_not_voting(self, node: NodeId, repositories: list[RepoId], advice: str) -> None:
         found = await self._cluster.locator.find_all(repositories, fresh=True)  # a majority must know of the handover (P8)
         for repository in repositories:
-            name, location = reference_in(self._cluster.catalog.lists, repository), found.get(repository)
+            name = reference_in(self._cluster.catalog.lists, repository)
+            location = found.get(repository)
             if location is None:
                 raise NodeChangeRefused(
                     f"too few voters of {name} answer to check whether {node} is a voter; try again, or if the voters are lost "

@@ -33,7 +33,8 @@ KEPT_MAX = 200
 """How many changes are cached for the next viewer."""
 MINUTE_MS = 60_000
 
-PAUSE_S_MIN, PAUSE_S_MAX = 2, 30
+PAUSE_S_MIN = 2
+PAUSE_S_MAX = 30
 REFRESHES_PER_S = 10
 """The target number of page refreshes per second, across all viewers. The refresh interval grows with the number of viewers."""
 UPDATES_KEPT = 3
@@ -105,7 +106,10 @@ class NodeOverview:
         disk: Disk,
         usage: Usage,
     ) -> None:
-        self._env, self._journal, self._cluster, self._activity = env, journal, cluster, activity
+        self._env = env
+        self._journal = journal
+        self._cluster = cluster
+        self._activity = activity
         self._replicas = replicas
         self._records = records
         self._disk = disk
@@ -143,7 +147,8 @@ class NodeOverview:
 
     async def flaw(self, entry: HistoryEntry) -> str | None:
         """Returns why the entry's certificate is not valid proof, or ``None`` if it is valid."""
-        change, certificate = entry.change, entry.certificate
+        change = entry.change
+        certificate = entry.certificate
         if certificate is None:
             return "this node has no signatures for it, because it learned of it from a later change"
         if (certificate.repository, certificate.position) != (change.repository, change.position):
@@ -154,7 +159,8 @@ class NodeOverview:
 
     async def _deciders(self, change: Change, digest: Digest) -> VoterSet | None:
         """Returns the voter set that decided a change. If a handover followed, returns the set before that handover (P12)."""
-        present, since = (await self._replicas.get(change.repository)).voters, change.base.version
+        present = (await self._replicas.get(change.repository)).voters
+        since = change.base.version
         if present.digest == digest or not present.number:
             return present
         history = self._journal.history
@@ -177,7 +183,8 @@ class NodeOverview:
             replace(each, name=names.get(each.repository, each.name)) for each in await self._refused(listed, count, earlier)
         )
         pushes.sort(key=lambda push: push.at_ms, reverse=True)
-        taken, now_ms = self._activity.transactions.recent_commits, self._env.clock.wall_ms()
+        taken = self._activity.transactions.recent_commits
+        now_ms = self._env.clock.wall_ms()
         took_ms = {txn: sum(phases_ms.values()) for txn, _, phases_ms in taken}
         lately_ms = [took_ms[txn] for txn, at_ms, _ in taken if now_ms - at_ms < MINUTE_MS]
         name_of = self._cluster.catalog.lists.name_of

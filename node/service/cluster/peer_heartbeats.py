@@ -92,5 +92,6 @@ class PeerHeartbeats:
 
     def _pong_to_stranger(self, sender: NodeId) -> Pong:
         """Build a heartbeat reply for a node of another cluster. The reply only identifies this cluster (I1)."""
-        mine, identity = self.cluster.peers.heartbeats.ping(sender), self.journal.identity
+        mine = self.cluster.peers.heartbeats.ping(sender)
+        identity = self.journal.identity
         return Pong(identity.journal, identity.incarnation, 0, False, mine.epoch, member_record=mine.member_record)

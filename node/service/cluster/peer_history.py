@@ -74,8 +74,14 @@ class PeerHistory:
         last_uses: LastUses,
         tasks: Tasks,
     ) -> None:
-        self._config, self._storage, self._cluster, self._last_uses = config, storage, cluster, last_uses
-        self._replicas, self._records, self._anti_entropy, self._tasks = replicas, records, anti_entropy, tasks
+        self._config = config
+        self._storage = storage
+        self._cluster = cluster
+        self._last_uses = last_uses
+        self._replicas = replicas
+        self._records = records
+        self._anti_entropy = anti_entropy
+        self._tasks = tasks
         self._being_read = BoundedDict[tuple[NodeId, RepoId], Snapshot](SNAPSHOTS_MAX)
         self._expiries: dict[NodeId, asyncio.TimerHandle] = {}
         self._reading: set[NodeId] = set()
@@ -161,7 +167,9 @@ class PeerHistory:
         wanted = [pack for change in needed for pack in change.packs] if question.with_packs and not far else []
         packs = await self._inline_packs(register, wanted)
         if question.to_catch_up and _are_gone(register, wanted, packs):
-            entries, packs, far = entries[:1], (), True
+            entries = entries[:1]
+            packs = ()
+            far = True
         return HistoryPage(repository, entries, register.position, register.deleted_at_version, packs, far)
 
     async def _has_proof(self, register: Register) -> bool:

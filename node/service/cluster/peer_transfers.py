@@ -35,7 +35,8 @@ class PeerTransfers:
     packing: PackScheduler
 
     async def stage(self, sender: NodeId, message: Stage) -> Staged:
-        packs, wanted = (await self.replicas.get(message.repository)).packs, message.packs
+        packs = (await self.replicas.get(message.repository)).packs
+        wanted = message.packs
         if message.parent:
             await (await self.replicas.get(RepoId(message.parent))).write_out()
             wanted = await packs.link(wanted, RepoId(message.parent))
@@ -58,7 +59,8 @@ class PeerTransfers:
             pieces = await self.relays.serve(sender, message)
             return pieces and truncated_on_error(pieces)
         replica = await self.replicas.get(message.repository)
-        store, journal = self.storage.store, self.storage.journal
+        store = self.storage.store
+        journal = self.storage.journal
         inline = next(iter(store.inline([message.pack])), None) or await journal.inline_pack(message.pack)
         if inline is not None:
             return _once((inline.index if message.index else inline.pack)[message.offset :])
@@ -70,7 +72,9 @@ class PeerTransfers:
     ) -> AsyncIterator[bytes]:
         """Stream a pack, and report progress to any push waiting for it (O3). If no push is waiting, the pack is old and may be
         corrupt, so this node verifies its hash while sending. A peer that receives a corrupt pack tries another node."""
-        pack, sent, old = message.pack, sha256(), message.offset == 0
+        pack = message.pack
+        sent = sha256()
+        old = message.offset == 0
         try:
             async for chunk in stream:
                 old = not self.distributor.moved(sender, pack.sha256) and old

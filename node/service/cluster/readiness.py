@@ -41,9 +41,15 @@ class NodeReadiness:
         self.started = self.stopping = False
         self.ssh = SshState()
         self.degradation = degradation
-        self.arrival, self.balancers = Arrival(config, cluster.peers), Balancers(cluster.peers.clock)
-        self._config, self._fence, self._cluster, self._transfers = config, fence, cluster, transfers
-        self._disk, self._access, self._lag_detector = disk, access, lag
+        self.arrival = Arrival(config, cluster.peers)
+        self.balancers = Balancers(cluster.peers.clock)
+        self._config = config
+        self._fence = fence
+        self._cluster = cluster
+        self._transfers = transfers
+        self._disk = disk
+        self._access = access
+        self._lag_detector = lag
 
     def on_ssh_changed(self, state: SshState) -> None:
         self.ssh = state

@@ -43,7 +43,8 @@ class SharedKeyService:
             raise KeyRefused(f"the request reached {self._config.me}, but is meant for another node")
 
     def _answer(self, request: KeyRequest, members: dict[str, Address]) -> KeyAnswer:
-        files, private = KeyFiles.of(self._config), read_private(self._config.private_key)
+        files = KeyFiles.of(self._config)
+        private = read_private(self._config.private_key)
         if request.change:
             try:
                 change = msgspec.json.decode(decrypt(request.change, private), type=KeyChange)

@@ -138,8 +138,11 @@ class NodeStatus:
         self.readiness.balancers.on_probe_passed()
 
     def state(self) -> NodeState:
-        config, identity, peers = self.env.config, self.storage.journal.identity, self.cluster.peers
-        view, progress = self.membership.view(), self.activity.transfers.progress
+        config = self.env.config
+        identity = self.storage.journal.identity
+        peers = self.cluster.peers
+        view = self.membership.view()
+        progress = self.activity.transfers.progress
         write_ready = self.readiness.ready("write")
         state = NodeState(
             config.me,

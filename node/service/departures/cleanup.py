@@ -21,7 +21,8 @@ from node.service.access.authorizer import Access
 from node.service.admin.access_edits import AccessEdits
 from node.service.departures.patches import STEP_RECORDS_MAX, write_in_steps
 
-FIRST_PASS_S, PASS_EVERY_S = 300.0, 86_400.0
+FIRST_PASS_S = 300.0
+PASS_EVERY_S = 86_400.0
 RETRY = Backoff(5.0, PASS_EVERY_S)
 """After a failed write, the node that made it runs a pass of its own this soon."""
 WAITING_MAX = 10_000
@@ -34,7 +35,9 @@ log = structlog.get_logger()
 
 class Cleanup:
     def __init__(self, access: Access, edits: AccessEdits, peers: Peers) -> None:
-        self._access, self._edits, self._peers = access, edits, peers
+        self._access = access
+        self._edits = edits
+        self._peers = peers
         self._waiting = asyncio.Queue[str](WAITING_MAX)
         self._unfinished = False
 
@@ -44,8 +47,10 @@ class Cleanup:
 
     async def run(self) -> None:
         """Runs until it is cancelled."""
-        clock, peers = self._peers.clock, self._peers
-        pass_at, pause_s = clock.now() + FIRST_PASS_S, RETRY.first_s
+        clock = self._peers.clock
+        peers = self._peers
+        pass_at = clock.now() + FIRST_PASS_S
+        pause_s = RETRY.first_s
         while not self._access.open:
             try:
                 async with asyncio.timeout(pass_at - clock.now()):
@@ -58,12 +63,14 @@ class Cleanup:
                 await self._access.try_refresh()
                 await self._clean(name)
             if self._unfinished:
-                pass_at, pause_s = min(pass_at, clock.now() + pause_s), RETRY.after(pause_s)
+                pass_at = min(pass_at, clock.now() + pause_s)
+                pause_s = RETRY.after(pause_s)
             else:
                 pause_s = RETRY.first_s
 
     async def _clean_all(self) -> None:
-        name, self._unfinished = "", False
+        name = ""
+        self._unfinished = False
         with suppress(ListUnreadable):
             while self._access.known and (name := next(removed_names(self._access.state, name), "")):
                 await self._clean(name)
@@ -78,7 +85,8 @@ class Cleanup:
     async def _clean_name(self, name: str) -> None:
         after = ""
         while True:
-            state, page = self._access.state, []
+            state = self._access.state
+            page = []
             try:
                 if is_removed(state, name):
                     page = list(islice(cleanups(state, name, after), STEP_RECORDS_MAX))

@@ -82,8 +82,14 @@ class Departures:
         locks: LockService,
         cleanup: Cleanup,
     ) -> None:
-        self._config, self._journal, self._cluster, self._access = config, journal, cluster, access
-        self._edits, self._directory, self._locks, self._cleanup = edits, directory, locks, cleanup
+        self._config = config
+        self._journal = journal
+        self._cluster = cluster
+        self._access = access
+        self._edits = edits
+        self._directory = directory
+        self._locks = locks
+        self._cleanup = cleanup
         self._writer = writer
 
     async def page(self, by: Credential, departure: Departure, cursor: str, limit: int) -> EffectPage:
@@ -91,7 +97,9 @@ class Departures:
         disabling or the removal itself. Raises ``AccessRefused``, ``RecordRefused`` and ``NodeError``."""
         await self._admit(by)
         survey = self._survey(departure)
-        page, access, changes = await self._page(survey, cursor, limit), survey.access, list[SettingChange]()
+        page = await self._page(survey, cursor, limit)
+        access = survey.access
+        changes = list[SettingChange]()
         own = [] if cursor else [(departure.name, None if departure.removing else {"disabled": True})]
         for name, fields in (*own, *_remedies(departure, page.effects, in_trash=False).items()):
             changes += changes_of(access, edited(access, {name: fields}))
@@ -125,7 +133,9 @@ class Departures:
         """Examines the next removed names. Returns, for each that has left something to revoke or hand over, such effects on
         its first page, and the name after which to continue."""
         await self._admit(by)
-        access, now, level = self._access.state, self._access.now, self._journal.levels.current.active
+        access = self._access.state
+        now = self._access.now
+        level = self._journal.levels.current.active
         names = list(islice(removed_names(access, after), REMOVED_MAX))
         surveys = {name: Survey(access, name, now, level, removing=True) for name in names}
         found: dict[str, list[Effect]] = {}
@@ -148,7 +158,9 @@ class Departures:
         await self._access.try_refresh()  # refresh if possible; without a majority, local records are still useful
 
     def _survey(self, departure: Departure) -> Survey:
-        access, name, successor = self._access.state, departure.name, departure.successor
+        access = self._access.state
+        name = departure.name
+        successor = departure.successor
         record = access.record(name)
         if isinstance(record, Removed) and record.renamed_to:
             raise RecordRefused(record.refusal(name))
@@ -193,7 +205,9 @@ class Departures:
         """The effects that depend on the nodes' configuration, or on outposts."""
         if after:
             return
-        name, record, effects = survey.name, survey.record, []
+        name = survey.name
+        record = survey.record
+        effects = []
         for issuer in self._config.issuers if survey.removing else ():
             if isinstance(record, User) and issuer.create_accounts and issuer.name in record.links:
                 text = f"the person can sign in with {issuer.name} and get a new account, unless {issuer.name} refuses them"
@@ -237,7 +251,8 @@ class Departures:
         return sorted({key for text in texts for key in self._cluster.catalog.index.having(kind, text, after, EXAMINED_MAX)})
 
     async def _held_locks(self, survey: Survey, after: str) -> _Found:
-        more, unasked = not isinstance(survey.record, Group) and after != "~", set[str]()
+        more = not isinstance(survey.record, Group) and after != "~"
+        unasked = set[str]()
         while more:
             repository, _, path = after.partition(" ")
             locks, more, silent = await held_locks(

@@ -24,7 +24,8 @@ class HeldLocks(NamedTuple):
 
 async def held_locks(journal: Journal, cluster: ClusterView, query: LockQuery) -> HeldLocks:
     """Returns the next locks, in the order of their repositories' IDs and their paths. They may be in deleted repositories."""
-    peers, nodes = cluster.peers, cluster.nodes
+    peers = cluster.peers
+    nodes = cluster.nodes
 
     async def ask(peer: NodeId) -> LockPage | None:
         if peer in peers.silent or not journal.levels.current.allows(Feature.LOCK_QUERIES):

@@ -45,7 +45,9 @@ async def write_in_steps(edits: AccessEdits, by: Credential, patch: Patch, basis
 def trash_patched(repository: RepoId, fields: Patch, basis: AccessState, now: AccessState) -> Tags:
     """Removes or changes credentials in the saved settings of a repository in the trash. The listing is always written, so
     the write conflicts with an undelete. Raises ``Busy`` unless those credentials are still as in ``basis``."""
-    listing, settings, before = now.lists.get(repository), saved_settings(now, repository), saved_settings(basis, repository)
+    listing = now.lists.get(repository)
+    settings = saved_settings(now, repository)
+    before = saved_settings(basis, repository)
     if listing is None or settings is None:
         raise Busy(_CHANGED)
     for field, changes in fields.items():
@@ -83,7 +85,8 @@ def _steps(patch: Patch, basis: AccessState) -> Iterator[Patch]:
         size = len(found.blob) if (found := basis.stored(tag_of(name))) else 0
         if step and (len(step) >= STEP_RECORDS_MAX or total + size > CHANGED_BYTES_MAX // 2):
             yield step
-            step, total = {}, 0
+            step = {}
+            total = 0
         step[name], total = fields, total + size
     if step:
         yield step

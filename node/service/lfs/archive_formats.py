@@ -135,7 +135,8 @@ class _Output:
         """Does nothing, because ``take`` returns everything that was written."""
 
     def take(self) -> bytes:
-        pieces, self._pieces = self._pieces, []
+        pieces = self._pieces
+        self._pieces = []
         return b"".join(pieces)
 
 

@@ -23,7 +23,10 @@ from node.service.access.authorizer import Access
 from node.service.lfs.archive_formats import Form, Member, TarWriter, ZipWriter
 from node.service.lfs.files import LargeFileService
 
-ARCHIVES_MAX, ARCHIVES_EACH_MAX, ARCHIVES_WAITING_MAX, ARCHIVE_WAIT_S = 8, 4, 64, 20.0
+ARCHIVES_MAX = 8
+ARCHIVES_EACH_MAX = 4
+ARCHIVES_WAITING_MAX = 64
+ARCHIVE_WAIT_S = 20.0
 BATCH_BYTES = 256 * 1024
 """How many bytes are compressed in each call into a worker thread."""
 EXTENDED_BYTES_MAX = 1024**2
@@ -31,7 +34,8 @@ EXTENDED_BYTES_MAX = 1024**2
 LEVEL = 1
 """The default level of compression. Most large files are compressed already."""
 
-_SIZE_FIELD, _CHECKSUM_FIELD = slice(124, 136), slice(148, 156)
+_SIZE_FIELD = slice(124, 136)
+_CHECKSUM_FIELD = slice(148, 156)
 _TIME_FIELD = slice(136, 148)
 _TIME_S_MAX = 8**11 - 1
 
@@ -81,7 +85,8 @@ class LargeFileArchives:
             return next((each.files[name].file for each in (register, *(relatives or ())) if name in each.files), None)
 
         writer = ZipWriter(level) if form == "zip" else TarWriter(level if form == "tar.gz" else None)
-        batch, batch_bytes = list[Member | bytes](), 0
+        batch = list[Member | bytes]()
+        batch_bytes = 0
         parts = self._parts(Reader(tar), find, modified_at)
         async with aclosing(tar), self._limiter.turn(RepoId(client)), aclosing(parts):
             async for part in parts:
@@ -90,7 +95,8 @@ class LargeFileArchives:
                 if batch_bytes >= BATCH_BYTES:
                     if piece := await asyncio.to_thread(writer.write, batch):
                         yield piece
-                    batch, batch_bytes = [], 0
+                    batch = []
+                    batch_bytes = 0
             yield await asyncio.to_thread(lambda: writer.write(batch) + writer.finish())
 
     async def _parts(
@@ -144,7 +150,8 @@ class Reader:
 
 async def _next_member(tar: Reader, modified_at: int | None) -> Member | None:
     """Reads the headers of one member, or returns ``None`` at the end. The global header is a member without content."""
-    headers, extended = b"", dict[str, str]()
+    headers = b""
+    extended = dict[str, str]()
     while any(block := await tar.exactly(BLOCKSIZE)):
         if modified_at is not None:
             block = _with_field(block, _TIME_FIELD, b"%011o\0" % min(modified_at, _TIME_S_MAX))
@@ -158,11 +165,14 @@ async def _next_member(tar: Reader, modified_at: int | None) -> Member | None:
                 most = f"at most {EXTENDED_BYTES_MAX} bytes"
                 raise ArchiveRefused(f"a path or a link in this commit is too long for an archive ({most}): clone it instead")
             records = await tar.exactly(info.size + -info.size % BLOCKSIZE)
-            headers, extended, info.size = headers + records, _extended(records[: info.size]), 0
+            headers = headers + records
+            extended = _extended(records[: info.size])
+            info.size = 0
             if info.type == XHDTYPE:
                 continue
         info.name, info.linkname = extended.get("path", info.name), extended.get("linkpath", info.linkname)
-        info.size, info.pax_headers = int(extended.get("size", info.size)), extended
+        info.size = int(extended.get("size", info.size))
+        info.pax_headers = extended
         return Member(info, headers)
     return None
 

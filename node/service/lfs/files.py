@@ -29,7 +29,9 @@ from node.service.write.quotas import QuotaService
 from node.service.write.request import WriteRequest
 from node.service.write.writes import Writes
 
-UPLOADS_MAX, UPLOADS_EACH_MAX, UPLOADS_WAITING_MAX = 32, 16, 128
+UPLOADS_MAX = 32
+UPLOADS_EACH_MAX = 16
+UPLOADS_WAITING_MAX = 128
 UPLOAD_WAIT_S = 20.0
 """How long an upload waits for its turn. git-lfs gives up after 30 s of silence."""
 PIECE_BYTES = 256 * 1024
@@ -55,7 +57,9 @@ class LargeFileService:
     ) -> None:
         self.relatives = relatives
         self._quotas = quotas
-        self._env, self._storage, self._files = env, storage, files
+        self._env = env
+        self._storage = storage
+        self._files = files
         self._relays = relays
         self._bucket = bucket
         self._disk = disk
@@ -102,7 +106,8 @@ class LargeFileService:
 
     async def _add(self, register: Register, files: Sequence[LargeFile], by: Credential) -> Register:
         absent = set(await self._storage.store.files.lacking([file for file in files if not file.upload]))
-        adds, added_bytes = list[LargeFile](), 0
+        adds = list[LargeFile]()
+        added_bytes = 0
         for file in files:
             fits = len(register.files) + len(adds) < FILES_MAX and not self._refusal(register, file, added_bytes, copied=False)
             if fits and file not in absent:
@@ -110,9 +115,11 @@ class LargeFileService:
                 added_bytes += file.size_bytes
         if not adds:
             return register
-        name, update = RepositoryName.parse(register.name), LfsUpdate(adds=tuple(adds))
+        name = RepositoryName.parse(register.name)
+        update = LfsUpdate(adds=tuple(adds))
         admit = partial(self._access.require, by, Right.WRITE, name.key)
-        who, txn = await admit(), self._env.entropy.txn_id()
+        who = await admit()
+        txn = self._env.entropy.txn_id()
         with await self._quotas.reserve(register.repository, added_bytes), self._storage.store.files.kept(adds):
             request = Request(txn, who.name, self._env.config.me, self._env.clock.wall_ms(), lfs=update)
             outcome = await self._writes.submit(
@@ -128,7 +135,8 @@ class LargeFileService:
         return lost if self._bucket is None else lost | await in_bucket.missing(self._bucket, remote)
 
     def _refusal(self, register: Register, file: LargeFile, coming_bytes: int = 0, *, copied: bool = True) -> NodeError | None:
-        config, new = self._env.config, file.sha256 not in register.files
+        config = self._env.config
+        new = file.sha256 not in register.files
         if file.size_bytes > config.lfs_file_bytes_max:
             return FileTooLarge(f"a large file may have at most {config.lfs_file_bytes_max:,} bytes (lfs_file_bytes_max)")
         total = register.files.size_bytes + coming_bytes + file.size_bytes
@@ -153,7 +161,8 @@ class LargeFileService:
         """
         name = RepositoryName.parse(register.name)
         admit = partial(self._access.require, by, Right.WRITE, name.key)
-        who, txn = await admit(), self._env.entropy.txn_id()
+        who = await admit()
+        txn = self._env.entropy.txn_id()
         # Limit uploads per account: a client can hold a slot indefinitely, and can create any number of repositories or tokens.
         account = RepoId(name.key if self._access.open else who.holder.partition("/")[0])
         if refusal := self._refusal(register, file):

@@ -32,7 +32,8 @@ class ForkTree:
 
     def relatives(self, repository: RepoId) -> Iterator[RepoId]:
         """Yields the other repositories of the family, nearest first. Some of them may have been deleted."""
-        seen, queue = {repository}, [repository]
+        seen = {repository}
+        queue = [repository]
         for current in queue:
             parent = [self._parents[current]] if current in self._parents else []
             for relative in (*parent, *sorted(self._forks.get(current, ()))):
@@ -45,7 +46,8 @@ class ForkTree:
         with suppress(TimeoutError, NodeError):
             async with asyncio.timeout(UPDATE_S), self._updating:
                 if self._incarnation != self._journal.identity.incarnation:  # a rejoin renumbers the journal's changes
-                    self._incarnation, self._sequence = self._journal.identity.incarnation, 0
+                    self._incarnation = self._journal.identity.incarnation
+                    self._sequence = 0
                 for repository in list(islice(self._skipped, PAGE)):
                     await self._read(repository)
                 while True:
@@ -59,7 +61,8 @@ class ForkTree:
     async def _read(self, repository: RepoId) -> None:
         """Reads a repository's parent from the journal. A deleted repository has no parent, but its forks remain related."""
         just_before = f"{repository[:-1]}{chr(ord(repository[-1]) - 1)}\x7f"
-        parent, skipped = "", False
+        parent = ""
+        skipped = False
         try:
             for register in await self._journal.repositories(just_before, 1):
                 if register.repository == repository:

@@ -63,7 +63,8 @@ async def _read_back(bucket: Bucket, file: LargeFile) -> None:
 
 async def missing(bucket: Bucket, files: Collection[LargeFile]) -> set[LargeFile]:
     """Return the ``files`` that are not in the bucket. The first failure cancels all lookups."""
-    waiting, absent = iter(files), set()
+    waiting = iter(files)
+    absent = set()
 
     async def check_next() -> None:
         for file in waiting:
@@ -95,7 +96,8 @@ async def read(bucket: Bucket | None, file: LargeFile, offset: int) -> AsyncGene
 
 async def _checked(file: LargeFile, pieces: AsyncIterator[bytes]) -> AsyncIterator[bytes]:
     """Pass the chunks through. If the size or checksum is wrong, raise ``FileRefused`` instead of yielding the last one."""
-    seen, size = sha256(), 0
+    seen = sha256()
+    size = 0
     async for piece in gathered(pieces):
         await asyncio.to_thread(seen.update, piece)
         size += len(piece)
@@ -108,7 +110,8 @@ async def _checked(file: LargeFile, pieces: AsyncIterator[bytes]) -> AsyncIterat
 
 async def named(config: Config, storage: Storage, nodes: Nodes, prefix: str) -> UploadPage:
     """Return the upload IDs of the files that are listed in this node's journal. Raises ``NodeError``."""
-    journal, before = storage.journal, _generation(config, storage, prefix)
+    journal = storage.journal
+    before = _generation(config, storage, prefix)
     found = await journal.integrity.named_files(prefix)
     uploads = tuple({file.upload for file in (*found.listed, *found.accepted) if file.upload})
     generation = f"{before} {_generation(config, storage, prefix)}"
@@ -127,7 +130,10 @@ class BucketUpkeep:
     """Watches this node's bucket, if it has one, and prunes it."""
 
     def __init__(self, env: Environment, storage: Storage, cluster: ClusterView, bucket: Bucket | None) -> None:
-        self._env, self._storage, self._cluster, self._bucket = env, storage, cluster, bucket
+        self._env = env
+        self._storage = storage
+        self._cluster = cluster
+        self._bucket = bucket
 
     async def watch(self) -> None:
         """Checks the bucket periodically until cancelled, so that /health also reports keys that are revoked after startup."""
@@ -158,7 +164,8 @@ async def unneeded(env: Environment, storage: Storage, cluster: ClusterView, buc
     for _ in range(ROUNDS_MAX):
         if not old:
             return []
-        version, pages = cluster.nodes.version, await _query_all(env.config, storage, cluster, prefix)
+        version = cluster.nodes.version
+        pages = await _query_all(env.config, storage, cluster, prefix)
         needed = {upload for page in pages.values() for upload in page.named}
         old = [file for file in old if file.upload not in needed]
         state = {node: (page.nodes_version, page.generation) for node, page in pages.items()}

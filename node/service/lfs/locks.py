@@ -25,7 +25,9 @@ class LockService:
     async def lock(self, name: RepositoryName, path: str, *, by: Credential) -> tuple[Outcome, Lock | None]:
         """Locks a path. Returns the outcome with the new lock, or REJECTED with the conflicting lock."""
         admit = partial(self._admit, by, Right.WRITE, name)
-        who, txn, at_ms = await admit(), self._env.entropy.txn_id(), self._env.clock.wall_ms()
+        who = await admit()
+        txn = self._env.entropy.txn_id()
+        at_ms = self._env.clock.wall_ms()
         lock = Lock(txn, path, holder_of_locks(who), at_ms)
         request = Request(txn, who.name, self._env.config.me, at_ms, lfs=LfsUpdate(locks=lock))
         outcome = await self._writes.submit(WriteRequest(ChangeKind.LOCK, name, request, admit))
@@ -42,7 +44,8 @@ class LockService:
             raise AccessRefused(Decision(Ruling.FORBIDDEN, who, reason))
         admit = partial(self._admit, by, Right.WRITE if own else Right.ADMIN, name)
         await admit()
-        txn, at_ms = self._env.entropy.txn_id(), self._env.clock.wall_ms()
+        txn = self._env.entropy.txn_id()
+        at_ms = self._env.clock.wall_ms()
         request = Request(txn, who.name, self._env.config.me, at_ms, lfs=LfsUpdate(unlocks=lock))
         return await self._writes.submit(WriteRequest(ChangeKind.LOCK, name, request, admit))
 

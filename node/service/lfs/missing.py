@@ -25,7 +25,8 @@ from node.replica.parts import Storage
 from node.service.access.authorizer import Access
 from node.service.read.contents import RepositoryContents
 
-SEARCHES_MAX, SEARCHES_WAITING_MAX = 2, 64
+SEARCHES_MAX = 2
+SEARCHES_WAITING_MAX = 64
 REPOSITORIES_MAX, NAMES_MAX = 20_000, 500_000
 """The maximum number of cached search results, and the maximum total number of file and pack names in them."""
 NAMES_INLINE_MAX = 2000
@@ -97,7 +98,8 @@ class MissingFiles:
                 break
             if not (await asyncio.wait([task], timeout=wait_s))[0] or task.cancelled() or not task.result():
                 break
-        unlisted, complete = self._known(register).unlisted, self._is_searched(register)
+        unlisted = self._known(register).unlisted
+        complete = self._is_searched(register)
         lost = self._access.state.repository(register.repository).lost_files
         if len(unlisted) > NAMES_INLINE_MAX:
             return await asyncio.to_thread(_missing, register, unlisted, lost, complete)
@@ -146,7 +148,8 @@ def _packs(register: Register) -> frozenset[Digest]:
 def _missing(register: Register, unlisted: Collection[Digest], lost: Collection[str], complete: bool) -> Missing:
     """Filters out the files that an admin has accepted as lost. A record identifies up to ``LOST_FILES_MAX`` such files by name
     prefix. For more files, it stores one checksum of all names, so all files are reported again if the set changes."""
-    names, accepted = sorted(name for name in unlisted if name not in register.files), set(lost)
+    names = sorted(name for name in unlisted if name not in register.files)
+    accepted = set(lost)
     checksum = sha256("".join(names).encode()).hexdigest()
     files = () if checksum in accepted else tuple(name for name in names if name[:PREFIX_LENGTH] not in accepted)
     acceptance = (checksum,) if len(names) > LOST_FILES_MAX else tuple(name[:PREFIX_LENGTH] for name in names)

@@ -34,7 +34,9 @@ class MetadataCommit:
     __slots__ = ("count", "decoded", "message", "oid", "parents", "size_bytes")
 
     def __init__(self, oid: Oid, message: bytes, parents: Sequence["MetadataCommit"]) -> None:
-        self.oid, self.message, self.parents = oid, message, parents
+        self.oid = oid
+        self.message = message
+        self.parents = parents
         self.size_bytes: int = len(message) + sum(each.size_bytes for each in parents)
         self.count: int = 1 + sum(each.count for each in parents)
         self.decoded: Any = None
@@ -48,7 +50,9 @@ def size_bytes_of(tip: MetadataCommit | None) -> int:
 def parse_commits(output: bytes, tips: Collection[Oid], known: MetadataCommit | None = None) -> Mapping[Oid, MetadataCommit]:
     """Parses the output of ``git log -z`` in ``LOG_FORMAT``, which may omit ``known`` and its ancestors. Raises ``KeyError``
     if another commit is missing."""
-    listed, commits, unseen = {}, dict[str, MetadataCommit](), [known] if known else []
+    listed = {}
+    commits = dict[str, MetadataCommit]()
+    unseen = [known] if known else []
     while unseen:
         commits[unseen[-1].oid] = commit = unseen[-1]
         unseen[-1:] = commit.parents
@@ -93,10 +97,12 @@ class PackBuilder:
                 objects |= created
                 unseen += commit.parents
         records = (UnpackedObject(_TYPES[kind], sha=name, decomp_chunks=[data]) for name, (kind, data) in objects.items())
-        pack_file, index_file = BytesIO(), BytesIO()
+        pack_file = BytesIO()
+        index_file = BytesIO()
         entries, checksum = write_pack_data(pack_file, records, get_object_format(self._format.value), num_records=len(objects))
         write_pack_index_v2(index_file, sorted((name, *entry) for name, entry in entries.items()), checksum)
-        pack, index = pack_file.getvalue(), index_file.getvalue()
+        pack = pack_file.getvalue()
+        index = index_file.getvalue()
         pack_sha256, index_sha256 = (Digest(hashlib.sha256(each).hexdigest()) for each in (pack, index))
         ref = PackRef(f"pack-{checksum.hex()}", pack_sha256, len(pack), index_sha256, len(index))
         return ref, InlinePack(pack_sha256, pack, index)

@@ -38,7 +38,8 @@ def _is_full(release: Release) -> bool:
 
 def _is_newer(one: Release, other: Release) -> bool:
     """Compares the semantic versions in the tags. If they are missing or equal, compares the dates of creation."""
-    first, second = _version(one.tag), _version(other.tag)
+    first = _version(one.tag)
+    second = _version(other.tag)
     return first > second if first and second and first != second else one.id > other.id
 
 

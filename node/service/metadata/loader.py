@@ -24,7 +24,8 @@ class Loader:
     """Methods raise ``NodeError``. The caller checks rights."""
 
     def __init__(self, storage: Storage, contents: RepositoryContents) -> None:
-        self._storage, self._contents = storage, contents
+        self._storage = storage
+        self._contents = contents
         self._limiter = ConcurrencyLimiter("reads of statuses and releases", at_once=4, at_once_each=2, waiting=512, wait_s=10)
         self._cache = LruCache[tuple[RepoId, RefName], MetadataCommit](CACHE_BYTES_MAX)
 

@@ -70,7 +70,8 @@ def _is_worth_rewriting(tip: MetadataCommit | None, current: Sequence[Release], 
         return True
     if not shrinks:
         return chains.has_doubled(tip) and not attempt.tight
-    size_bytes, logged = len(encoded(current)), _DECODER.decode_lines(chains.text_of(tip))
+    size_bytes = len(encoded(current))
+    logged = _DECODER.decode_lines(chains.text_of(tip))
     freed_bytes = (
         tip.size_bytes - size_bytes + sum(file.size_bytes for file in _files(_assets(logged)) - _files(_assets(current)))
     )

@@ -53,7 +53,8 @@ def changing(start: Release, change: Change, *, tag: NewTag | None = None, uploa
         if not attempt.register.refs:  # the first push may still choose the object format
             raise EditRefused("the repository is empty; push a commit first")
         releases = releases_in(tip)
-        now_ms, old = _unused_ms(releases, attempt.now.best_ms), next((it for it in releases if it.id == start.id), None)
+        now_ms = _unused_ms(releases, attempt.now.best_ms)
+        old = next((it for it in releases if it.id == start.id), None)
         if start.id and (old is None or (old.tag, old.draft) != (start.tag, start.draft)):  # the caller's checks assumed these
             raise EditRefused("another request has changed or deleted the release; try again")
         new = structs.replace(change(old or structs.replace(start, id=now_ms), releases, now_ms), updated_ms=now_ms)

@@ -33,7 +33,9 @@ class RequiredStatuses:
     """Implements ``StatusCheck`` for this node's writes."""
 
     def __init__(self, reads: Reads, metadata: MetadataStore, access: Access) -> None:
-        self._reads, self._metadata, self._access = reads, metadata, access
+        self._reads = reads
+        self._metadata = metadata
+        self._access = access
 
     async def unmet(self, home: RepoId, required: Mapping[RefName, Requirement]) -> dict[RefName, str]:
         try:

@@ -44,7 +44,8 @@ def compacted(text: bytes, register: Register, now: Now | None, *, crowded: bool
     by_commit = defaultdict[str, list[Status]](list)
     for status in reversed(DECODER.decode_lines(text)):
         by_commit[status.commit].append(_corrected(status, now) if now else status)
-    kept, room = set[Status](), share_bytes()
+    kept = set[Status]()
+    room = share_bytes()
     for commit, statuses in by_commit.items():
         current = latest(statuses)
         needed = {*statuses[:HISTORY_MAX], *_latest_of_each_creator(statuses)}

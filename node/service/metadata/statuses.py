@@ -29,7 +29,8 @@ CONTEXTS_MAX = 1000
 
 def adding(status: Status) -> Edit[Status]:
     def apply(tip: MetadataCommit | None, attempt: Attempt) -> Applied[Status]:
-        messages, now = chains.messages_of(tip), attempt.now
+        messages = chains.messages_of(tip)
+        now = attempt.now
         _check_room(status, messages, size_bytes_of(tip))
         last_id = DECODER.decode(messages[0][messages[0].rfind(b"\n", 0, -1) + 1 :]).id if messages and messages[0] else 0
         id_ms = max(now.best_ms, (last_id >> 8) + 1)

@@ -41,7 +41,8 @@ from node.service.write.quotas import QuotaService
 from node.service.write.request import WriteRequest
 from node.service.write.writes import Writes
 
-BATCH_MAX, WAITING_MAX = 64, 512
+BATCH_MAX = 64
+WAITING_MAX = 512
 PAUSE_S = 0.01
 """The maximum pause before retrying after a conflict with another node."""
 
@@ -90,8 +91,13 @@ class MetadataStore:
         access: Access,
         quotas: QuotaService,
     ) -> None:
-        self._env, self._storage, self._distributor = env, storage, distributor
-        self._reads, self._writes, self._access, self._quotas = reads, writes, access, quotas
+        self._env = env
+        self._storage = storage
+        self._distributor = distributor
+        self._reads = reads
+        self._writes = writes
+        self._access = access
+        self._quotas = quotas
         self._queues = defaultdict[tuple[RepoId, Credential, bool], _Queue](_Queue)
         """Releases have their own queue, so that statuses never wait for ``pre_receive``."""
         self.loader = Loader(storage, contents)
@@ -112,7 +118,9 @@ class MetadataStore:
         """Applies the edit to this node's newest copy. The outcome is REJECTED only if the edit's tag is refused."""
         self.check_level()
         key = name.key, by, edit.ref == RELEASES_REF
-        queue, write, clock = self._queues[key], _Write(edit, alone=bool(edit.tag)), self._env.clock
+        queue = self._queues[key]
+        write = _Write(edit, alone=bool(edit.tag))
+        clock = self._env.clock
         if len(queue.writes) >= WAITING_MAX:
             raise Busy(f"{WAITING_MAX} statuses and releases are already waiting to be written; try again later")
         queue.writes.append(write)
@@ -136,7 +144,8 @@ class MetadataStore:
 
     async def _write_batch(self, name: RepositoryName, by: Credential, batch: Sequence[_Write]) -> None:
         """Makes one attempt, and sets the result of each write. A write that must be rebuilt and retried gets no result."""
-        txn, is_retry = self._env.entropy.txn_id(), any(write.applied for write in batch)
+        txn = self._env.entropy.txn_id()
+        is_retry = any(write.applied for write in batch)
         try:
             await asyncio.sleep(random.uniform(0, PAUSE_S) if is_retry else 0)
             register = await self._reads.read(name, Consistency.LINEARIZABLE if is_retry else Consistency.LOCAL)
@@ -174,7 +183,8 @@ class MetadataStore:
         """Applies the writes, and sets their ``applied``. If all are refused, sets their results and returns ``None``."""
         old = await self.loader.tips(register, {write.edit.ref for write in batch})
         compactions = {} if tight else {ref: await self._compaction(register, ref, tip) for ref, tip in old.items()}
-        now, level = self._env.clock.bounds(), self._storage.journal.levels.current.active
+        now = self._env.clock.bounds()
+        level = self._storage.journal.levels.current.active
         attempt = Attempt(register, PackBuilder(register.object_format, now.best_ms), now, level, tight)
         build = partial(_built, attempt, old, compactions, batch)
         is_small = sum(map(size_bytes_of, old.values())) <= LOOP_BYTES_MAX and not any(compactions.values())
@@ -188,7 +198,8 @@ class MetadataStore:
         is_full = size_bytes_of(tip) > retention.LOG_BYTES_MAX
         if not (ref.startswith(STATUSES_PREFIX) and (is_full or chains.has_doubled(tip))):
             return None
-        now, logs = None, [RefName(f"{STATUSES_PREFIX}{number:02x}") for number in range(retention.LOGS)]
+        now = None
+        logs = [RefName(f"{STATUSES_PREFIX}{number:02x}") for number in range(retention.LOGS)]
         with suppress(ReadUnavailable):
             now = await self._env.clock.confirmed()
         crowded = is_full or (
@@ -224,13 +235,19 @@ class MetadataStore:
     ) -> Outcome:
         """Submits the pack. A concurrent garbage collection is harmless, because the pack depends only on the refs' current
         commits (K3)."""
-        updates, pack, content = built.updates, built.pack, built.content
+        updates = built.updates
+        pack = built.pack
+        content = built.content
 
         async def part(index: bool, offset: int) -> AsyncIterator[bytes]:
             yield (content.index if index else content.pack)[offset:]
 
-        admit, inline_bytes = partial(self._access.require, by, Right.WRITE, name.key), 0
-        actor, me, marked, dropped = (await admit()).name, self._env.config.me, register.marked, register.dropped
+        admit = partial(self._access.require, by, Right.WRITE, name.key)
+        inline_bytes = 0
+        actor = (await admit()).name
+        me = self._env.config.me
+        marked = register.marked
+        dropped = register.dropped
         request = Request(txn, actor, me, self._env.clock.wall_ms(), updates, packs=(pack,), marked=marked, dropped=dropped)
         if size_of(pack) <= inline_bytes_max(self._storage.journal.levels.current.active):
             await self._storage.store.stage_inline([(pack, content)])
@@ -239,7 +256,8 @@ class MetadataStore:
             await self._storage.store.stage_downloaded(pack, part)
             if problem := await self._distributor.on_peers(register, (pack,), lambda line: None):
                 return Outcome(OutcomeKind.ABORTED, txn, self._env.config.write_quorum, reason=problem, sent=False)
-        after, atomic = register.deleted_at_version, any(update.ref == TREE_LEVEL_REF for update in updates)
+        after = register.deleted_at_version
+        atomic = any(update.ref == TREE_LEVEL_REF for update in updates)
         return await self._writes.submit(
             WriteRequest(ChangeKind.UPDATE, name, request, admit, atomic=atomic, inline_bytes=inline_bytes, after=after)
         )
@@ -251,7 +269,9 @@ def _built(
     compactions: Mapping[RefName, _Compaction | None],
     batch: Sequence[_Write],
 ) -> _Built | None:
-    builder, refs, new = attempt.builder, attempt.register.refs, dict[RefName, MetadataCommit]()
+    builder = attempt.builder
+    refs = attempt.register.refs
+    new = dict[RefName, MetadataCommit]()
     bases = {**old, **{ref: compact(builder) for ref, compact in compactions.items() if compact}}
     for write in batch:
         try:

@@ -35,7 +35,8 @@ def entries_of(folder: MetadataCommit | None) -> dict[str, MetadataCommit]:
 
 def changed(builder: PackBuilder, root: MetadataCommit | None, changes: Mapping[Path, MetadataCommit | None]) -> MetadataCommit:
     """Returns the tree with these entries replaced. ``None`` removes an entry. Empty folders are removed, except the root."""
-    entries, below = entries_of(root), defaultdict[str, dict[Path, MetadataCommit | None]](dict)
+    entries = entries_of(root)
+    below = defaultdict[str, dict[Path, MetadataCommit | None]](dict)
     for path, entry in changes.items():
         below[path[0]][path[1:]] = entry
     for name, inner in below.items():

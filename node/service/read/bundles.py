@@ -41,8 +41,10 @@ CHECK_S = 60.0
 """The maximum delay before a withdrawn bundle is removed from disk, even without client requests."""
 TAGS_MAX = 1000
 """The maximum number of tags in a bundle. The client writes one file for each ref in the bundle."""
-BUNDLES_MAX, REMEMBERED_MAX = 64, 4096
-WRITE_BYTES, READ_BYTES = 1024**2, 256 * 1024
+BUNDLES_MAX = 64
+REMEMBERED_MAX = 4096
+WRITE_BYTES = 1024**2
+READ_BYTES = 256 * 1024
 
 log = structlog.get_logger()
 
@@ -51,7 +53,9 @@ class SpooledBundle:
     """An immutable bundle. Its file is closed once the bundle has been dropped and its last reader has finished."""
 
     def __init__(self, register: Register, refs: Mapping[RefName, Oid], spool: Spool, era: object, now: float) -> None:
-        self.repository, self.head, self.refs = register.repository, register.head, refs
+        self.repository = register.repository
+        self.head = register.head
+        self.refs = refs
         self.pack_bytes = register.pack_bytes
         self.era = era
         self.checked_at = register.position
@@ -110,7 +114,9 @@ class BundleCache:
         contents: RepositoryContents,
         read_repair: ReadRepair,
     ) -> None:
-        self._config, self._store, self._nodes = env.config, store, nodes
+        self._config = env.config
+        self._store = store
+        self._nodes = nodes
         self._clock = env.clock
         self._replicas = replicas
         self._contents = contents
@@ -136,7 +142,8 @@ class BundleCache:
         now = self._clock.now()
         often = now - self._cloned_at.get(repository, now - DEMAND_S) < DEMAND_S
         self._cloned_at[repository] = now
-        bundle, register = await self._newest(repository), await self._register(repository)
+        bundle = await self._newest(repository)
+        register = await self._register(repository)
         due = bundle is None or bundle.is_outdated(register, now)
         if due and often and self._building is None and now >= self._again_at.get(repository, now):
             self._building = repository, self._tasks.spawn(self._build(register))
@@ -239,7 +246,8 @@ class BundleCache:
 
     async def _append(self, bundle: SpooledBundle, held: bytearray) -> None:
         """Append the buffered bytes to the bundle. To make room, drop the least recently requested bundles."""
-        config, size_bytes = self._config, bundle.size_bytes + len(held)
+        config = self._config
+        size_bytes = bundle.size_bytes + len(held)
         if size_bytes > config.bundles_bytes_max or self._disk_is_short():
             raise DiskFull("the bundle exceeds bundles_bytes_max, or the disk is short of space")
         while (

@@ -39,7 +39,8 @@ class RepositoryContents:
         read_repair: ReadRepair,
         fetches: Fetches,
     ) -> None:
-        self._store, self._peers = storage.store, cluster.peers
+        self._store = storage.store
+        self._peers = cluster.peers
         self._replicas = replicas
         self._read_repair = read_repair
         self._fetches = fetches

@@ -46,7 +46,9 @@ class Directory:
     """Lists and locates the cluster's repositories, for this node's clients and peers."""
 
     def __init__(self, env: Environment, storage: Storage, cluster: ClusterView, replicas: Replicas) -> None:
-        self._config, self._storage, self._cluster = env.config, storage, cluster
+        self._config = env.config
+        self._storage = storage
+        self._cluster = cluster
         self._catalog = cluster.catalog
         self._replicas = replicas
         self._reader = Reader(env, cluster)
@@ -87,7 +89,8 @@ class Directory:
                 page += names
                 if (work := work + max(len(names), PREFIX_COST if is_prefix else NAME_COST)) >= NAMES:
                     yield page
-                    page, work = [], 0
+                    page = []
+                    work = 0
                     await asyncio.sleep(0)
         yield page
 
@@ -117,7 +120,9 @@ class Directory:
         if not self._catalog.complete:
             rows = await self._rows(ids)
             return [rows[repository] for repository in ids if repository in rows]
-        lists, locations, found = self._catalog.lists, await self._cluster.locator.find_all(ids), []
+        lists = self._catalog.lists
+        locations = await self._cluster.locator.find_all(ids)
+        found = []
         for repository in ids:
             listed = Register(repository, lists.founders, exists=True, name=lists.name_of(repository))
             if (known := locations.get(repository)) is None:
@@ -129,7 +134,8 @@ class Directory:
     async def where(self, name: RepositoryName) -> tuple[Location, Sequence[NodeId], Sequence[NodeId]]:
         """Returns the current voters, the target voters chosen by placement, and the read replicas. Without a majority, one
         voter's answer is enough, because operators need this information most during an outage. Raises ``ReadRefused``."""
-        catalog, locator = self._catalog, self._cluster.locator
+        catalog = self._catalog
+        locator = self._cluster.locator
         await catalog.confirm(name)
         try:
             found = await locator.find(name.key, fresh=True)
@@ -150,7 +156,8 @@ class Directory:
         await asyncio.gather(*map(self._refill, feeds))
         while feeds := [feed for feed in feeds if feed.rows]:
             feed = max(feeds, key=lambda each: each.rows[0].at_ms)
-            row, lists = feed.rows.popleft(), self._catalog.lists
+            row = feed.rows.popleft()
+            lists = self._catalog.lists
             if row.repository not in seen:
                 seen.add(row.repository)
                 yield row._replace(name=lists.name_of(row.repository, row.name) if lists.is_live(row.repository) else "")
@@ -158,11 +165,13 @@ class Directory:
                 await self._refill(feed)
 
     async def _refill(self, feed: _Feed) -> None:
-        question, feed.question = feed.question, None
+        question = feed.question
+        feed.question = None
         if question is None:
             return
         with suppress(TransportError):
-            own, ask = feed.node == self._config.me, self._cluster.peers.request
+            own = feed.node == self._config.me
+            ask = self._cluster.peers.request
             page = await (self.latest_page(question) if own else ask(feed.node, question, timeout_s=QUERY_TIMEOUT_S))
             assert isinstance(page, LatestPage)
             feed.rows.extend(map(Changed._make, page.rows))

@@ -30,7 +30,9 @@ class Inspector:
     """Answers requests about a repository, as opposed to its content. The caller checks rights."""
 
     def __init__(self, config: Config, storage: Storage, cluster: ClusterView, replicas: Replicas, reads: Reads) -> None:
-        self._config, self._storage, self._cluster = config, storage, cluster
+        self._config = config
+        self._storage = storage
+        self._cluster = cluster
         self._replicas = replicas
         self._reads = reads
 
@@ -39,7 +41,8 @@ class Inspector:
         voters are read once, because a handover may commit while they are queried."""
         async with self._reads.limiter.turn(name.key):
             replica = await self._replicas.get(name.key)
-            own, voters = replica.status(), replica.register.voters.nodes
+            own = replica.status()
+            voters = replica.register.voters.nodes
             peers = [node for node in voters if node != self._config.me]
             answers = await asyncio.gather(*(self._status_of(peer, name.key) for peer in peers))
         statuses: dict[NodeId, Status | None] = {self._config.me: own, **dict(zip(peers, answers, strict=True))}

@@ -55,7 +55,9 @@ class Reads:
         self._replicas = replicas
         self._catalog = cluster.catalog
         self._locator = cluster.locator
-        self._majority, self._peers, self._clock = cluster.majority, cluster.peers, env.clock
+        self._majority = cluster.majority
+        self._peers = cluster.peers
+        self._clock = env.clock
         self._reader = Reader(env, cluster)
         self._read_repair = read_repair
         config = env.config
@@ -177,7 +179,8 @@ class Reads:
                 return _existing(name, await self._reader.local(replica))
             read = self._reader.linearizable if consistency is Consistency.LINEARIZABLE else self._reader.local
             if isinstance(consistency, Bounded):
-                read, consistency.age_s = self._reader.confirm, 0.0
+                read = self._reader.confirm
+                consistency.age_s = 0.0
             async with self.limiter.turn(name.key, client):
                 replica = await self._replicas.get(name.key)  # the replica may have been closed during the wait
                 return _existing(name, await read(replica, at_least))

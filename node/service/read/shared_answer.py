@@ -113,7 +113,8 @@ class SharedAnswer:
 
     def fail(self, failure: Exception) -> None:
         """Mark the answer as failed. It is closed to new readers, and its readers raise ``failure``."""
-        self.open, self._failure = False, failure
+        self.open = False
+        self._failure = failure
         self._notify()
 
     async def _keep_in_memory(
@@ -175,7 +176,8 @@ class SharedAnswer:
         return bool(going)
 
     def _notify(self) -> None:
-        moved, self._moved = self._moved, asyncio.Event()
+        moved = self._moved
+        self._moved = asyncio.Event()
         moved.set()
 
     # ------------------------------------------------------------ reading it

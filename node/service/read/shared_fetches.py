@@ -106,7 +106,8 @@ class Turns:
 
     def _order(self) -> list[tuple[str, _WaitingAnswer]]:
         """Returns the order in which waiters would be served if no other turn were released."""
-        held, ranked = self._held.copy(), []
+        held = self._held.copy()
+        ranked = []
         for waiter in self._waiting:
             client = _lightest(waiter.answer, held)
             ranked.append((held[client], client, waiter))

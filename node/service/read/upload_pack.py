@@ -71,7 +71,8 @@ class FetchService:
         for run in range(1, RUNS_MAX + 1):
             if (await self._replicas.get(register.repository)).register.deleted_at_version > register.position.version:
                 raise RepositoryAbsent(f"repository {register.name} was deleted while this fetch waited")
-            begun, repairs = False, self._read_repair.repair_number(register.repository)
+            begun = False
+            repairs = self._read_repair.repair_number(register.repository)
             try:
                 git = self._store.reader.upload_pack(register.name, protocol=wanted.protocol, request=wanted.body)
                 async with aclosing(git) as pieces:

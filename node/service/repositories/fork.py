@@ -46,7 +46,9 @@ from node.service.write.writes import Writes
 TRIES = 3
 """The maximum number of attempts at a fork. An attempt can fail if the parent replaces a pack meanwhile (K4)."""
 REFS_AT_ONCE = 20_000
-FORKS_MAX, FORKS_WAITING_MAX, FORK_WAIT_S = 4, 64, 30.0
+FORKS_MAX = 4
+FORKS_WAITING_MAX = 64
+FORK_WAIT_S = 30.0
 
 _ALONE = INLINE_TOTAL_BYTES_MAX + 1
 """An ``inline_bytes`` value that is large enough to prevent a request from being batched with others."""
@@ -83,8 +85,13 @@ class Forks:
         names: NameService,
         quotas: QuotaService,
     ) -> None:
-        self._env, self._storage, self._catalog = env, storage, catalog
-        self.replicas, self.distributor, self.reads, self.writes = replicas, distributor, reads, writes
+        self._env = env
+        self._storage = storage
+        self._catalog = catalog
+        self.replicas = replicas
+        self.distributor = distributor
+        self.reads = reads
+        self.writes = writes
         self._access = access
         self._names = names
         self._quotas = quotas
@@ -160,7 +167,9 @@ class Forks:
             fork = await self.reads.read(name, Consistency.LINEARIZABLE)
         except RepositoryAbsent:  # it was deleted meanwhile
             return None, False
-        since, head, finished = fork.deleted_at_version, None, False
+        since = fork.deleted_at_version
+        head = None
+        finished = False
         while since < fork.position.version and (page := await self._storage.journal.history(name.key, since, 16)):
             for request in (each for entry in page if entry.change.kind not in MAINTENANCE for each in entry.change.requests):
                 is_collection_piece = request.actor == SYSTEM and request.packs and not request.updates
@@ -188,7 +197,9 @@ class _Filling:
 
     async def run(self) -> Outcome | None:
         """Returns the outcome of the last change, or ``None`` if there was nothing to do. Raises ``_NotCommitted``."""
-        parent, fork, last = self._parent, self._fork, None
+        parent = self._parent
+        fork = self._fork
+        last = None
         files = [each.file for name, each in parent.files.items() if name not in fork.files]
         for first in range(0, len(files), FILES_PER_REQUEST_MAX):
             last = await self._submit(
@@ -204,7 +215,8 @@ class _Filling:
         for portion in portions(refs):
             updates = tuple(RefUpdate(ref, ZERO_OID, parent.refs[ref].oid, parent.refs[ref].peeled) for ref in portion)
             head = parent.head if portion[-1] == parent.head else None
-            last, packs = await self._submit(ChangeKind.UPDATE, updates=updates, head=head, packs=packs), ()
+            last = await self._submit(ChangeKind.UPDATE, updates=updates, head=head, packs=packs)
+            packs = ()
         return last
 
     async def _check_bucket(self) -> None:
@@ -217,10 +229,8 @@ class _Filling:
         def copied(size_bytes: int) -> None:
             self.copied_bytes += size_bytes
 
-        replica, parent = (
-            await self._forks.replicas.get(self._name.key),
-            await self._forks.replicas.get(self._parent.repository),
-        )
+        replica = await self._forks.replicas.get(self._name.key)
+        parent = await self._forks.replicas.get(self._parent.repository)
         await parent.write_out()
         unlinked = await replica.packs.link(packs, parent.repository)
         copied(sum(map(size_of, unlinked)))
@@ -232,7 +242,9 @@ class _Filling:
 
     async def _submit(self, kind: ChangeKind, **parts: Any) -> Outcome:
         fork = self._fork
-        actor, txn, at_ms = (await self._admit()).name, self._env.entropy.txn_id(), self._env.clock.wall_ms()
+        actor = (await self._admit()).name
+        txn = self._env.entropy.txn_id()
+        at_ms = self._env.clock.wall_ms()
         parts |= {"marked": fork.marked, "dropped": fork.dropped, "parent": self._parent.repository}
         request = Request(txn, actor, self._env.config.me, at_ms, **parts)
         outcome = await self._forks.writes.submit(
@@ -257,6 +269,7 @@ def portions(refs: Sequence[RefName]) -> Iterator[Sequence[RefName]]:
         size += len(ref.encode()) + UPDATE_BYTES
         if number - first == REFS_AT_ONCE or size > CHANGE_BYTES_MAX:
             yield refs[first:number]
-            first, size = number, len(ref.encode()) + UPDATE_BYTES
+            first = number
+            size = len(ref.encode()) + UPDATE_BYTES
     if refs:
         yield refs[first:]

@@ -65,7 +65,8 @@ class NameService:
         quotas: QuotaService,
     ) -> None:
         self.transitions = Transitions(env, cluster, writes, writer)
-        self._env, self._cluster = env, cluster
+        self._env = env
+        self._cluster = cluster
         self._catalog = cluster.catalog
         self._access = access
         self._reads = reads
@@ -88,7 +89,8 @@ class NameService:
         """Creates a repository, or returns REJECTED if it exists. If it was created with the same ``key``, returns the original
         outcome again. Raises ``RecordRefused`` if ``home`` names no region, or if the cluster's level is too low for
         ``object_format``. A repository without an ``object_format`` takes the format of its first push."""
-        who, source = await self._access.require(by, Right.ADMIN, Creation(name.owner_id)), parent.repository if parent else ""
+        who = await self._access.require(by, Right.ADMIN, Creation(name.owner_id))
+        source = parent.repository if parent else ""
         writer = None if (await self._access.decide(by, Right.ADMIN, name.owner_id)).answer is Ruling.ALLOWED else who
         admit = partial(self.admit_creation if writer else self.admit_name, by, name)
         if home:
@@ -131,7 +133,8 @@ class NameService:
         catalog = self._catalog
         if not catalog.complete and catalog.get(name.key) is None:
             await self._writer.adopt(name.key)
-        reuse, former = True, catalog.get(catalog.id_of(name.key))
+        reuse = True
+        former = catalog.get(catalog.id_of(name.key))
         home = catalog.home_of(parent.repository) if parent else home
         home = "" if home == self._cluster.nodes.home else home
         if parent and former and former.state not in ("live", "abandoned"):
@@ -161,7 +164,8 @@ class NameService:
             listing = Listing(
                 voters.nodes, placed_by=placed_by if parent or name.key in access.lists.entries else "", home=home
             )
-            suffix, creator = self._env.entropy.txn_id()[-8:], writer.holder if writer else ""
+            suffix = self._env.entropy.txn_id()[-8:]
+            creator = writer.holder if writer else ""
             return naming.created(access, name, listing, suffix, reuse=reuse, creator=creator)
 
         return reserve
@@ -178,7 +182,8 @@ class NameService:
         """Deletes a repository. Moves it to the trash if the trash is enabled and ``permanent`` is false."""
         admit = partial(self._access.require, by, Right.ADMIN, name)
         who = await admit()
-        actor, now = who.name, await self._env.clock.refreshed()
+        actor = who.name
+        now = await self._env.clock.refreshed()
 
         def edit(access: AccessState) -> Followed:
             listing = live_listing(access.lists, name)
@@ -237,7 +242,8 @@ class NameService:
         """Returns the trashed repositories that the caller may undelete, sorted by ID and optionally filtered by ``owner``."""
         who = await self._access.require(by, Right.FETCH, SELF)
         await self._access.refresh()
-        access, catalog = self._access.state, self._catalog
+        access = self._access.state
+        catalog = self._catalog
         if not owner and self._is_cluster_admin(who):
             ids = [key for _, key in catalog.index.page(Kind.TRASH, after, limit)]
             return [(key, listing) for key in ids if (listing := catalog.get(key))]

@@ -59,7 +59,9 @@ class OwnerRenames:
         writer: ListWriter,
         transitions: Transitions,
     ) -> None:
-        self._env, self._catalog, self._levels = env, catalog, levels
+        self._env = env
+        self._catalog = catalog
+        self._levels = levels
         self._access = access
         self._writer = writer
         self._transitions = transitions
@@ -71,7 +73,8 @@ class OwnerRenames:
             AccessRefused, RecordRefused, NodeError: the steps that were committed stay in effect.
         """
         admit = partial(self._access.require, by, Right.ADMIN)
-        actor, ends_at = (await admit()).name, self._env.clock.now() + WORK_S
+        actor = (await admit()).name
+        ends_at = self._env.clock.now() + WORK_S
         if self._access.open:
             raise RecordRefused("an open cluster has no accounts or groups: rename each repository instead")
         check_level(Removed(renamed_to=new), self._levels.current.active)
@@ -92,7 +95,8 @@ class OwnerRenames:
         """Checks the next ``limit`` former names. Returns those that remain in use, each with the owner's present name, and
         where to continue. The caller checks the right to see them."""
         await self._access.try_refresh()
-        checked, found = list(islice(self._access.state.names(Term.RENAMED, after=after), limit)), []
+        checked = list(islice(self._access.state.names(Term.RENAMED, after=after), limit))
+        found = []
         for former in checked:
             access = self._access.state
             if isinstance(access.record(present := access.present_owner(former)), User | Group) and self._remains(former):

@@ -39,7 +39,10 @@ class NodeSnapshots:
         reads: Reads,
         writes: Writes,
     ) -> None:
-        self._env, self._storage, self._cluster, self._transfers = env, storage, cluster, transfers
+        self._env = env
+        self._storage = storage
+        self._cluster = cluster
+        self._transfers = transfers
         self._replicas = replicas
         self._reads = reads
         self._writes = writes
@@ -61,7 +64,8 @@ class NodeSnapshots:
             return None
         own = [ACCESS_REPOSITORY.key] if after < ACCESS_REPOSITORY.key else []
         ids = [catalog.id_of(name)] if name else sorted(catalog.ids(after, COPIES_PAGE) + own)[:COPIES_PAGE]
-        rows, found = await self._rows(ids), []
+        rows = await self._rows(ids)
+        found = []
         for key in ids:
             if (listing := catalog.get(key)) or key == ACCESS_REPOSITORY.key:
                 state, first = (listing.state, listing.voters) if listing else ("live", catalog.founders)
@@ -72,7 +76,8 @@ class NodeSnapshots:
 
     async def _rows(self, ids: Sequence[RepoId]) -> dict[RepoId, Held]:
         """Returns the journal rows in the range that ``ids`` spans. ``ids`` must be sorted."""
-        rows, after = dict[RepoId, Held](), f"{ids[0][:-1]}{chr(ord(ids[0][-1]) - 1)}\x7f" if ids else ""
+        rows = dict[RepoId, Held]()
+        after = f"{ids[0][:-1]}{chr(ord(ids[0][-1]) - 1)}\x7f" if ids else ""
         while ids and after < ids[-1] and (page := await self._storage.journal.held(after, COPIES_PAGE)):
             rows.update((row.repository, row) for row in page)
             after = page[-1].repository
@@ -90,7 +95,8 @@ class NodeSnapshots:
     async def known(self, node: NodeId, since: int) -> SummaryPage:
         """Returns one page of repository IDs, including those of deleted repositories. The page comes from the repository list,
         which has no versions, or from the given node's journal if that list is incomplete. Raises ``ReadUnavailable``."""
-        journal, catalog = self._storage.journal, self._cluster.catalog
+        journal = self._storage.journal
+        catalog = self._cluster.catalog
         self._replicas.check()
         await self._refresh()
         if catalog.complete:  # ids never leave the list (N1), so paging by offset may repeat an id, but never skips one
@@ -114,7 +120,8 @@ class NodeSnapshots:
     async def proof(self, register: Register) -> Snapshot:
         """Returns a certified snapshot. A missing certificate (V2) is fetched from the node that decided the change."""
         register = await self._with_value(register)
-        repository, version = register.repository, register.position.version
+        repository = register.repository
+        version = register.position.version
         for node in (self._env.config.me, *register.voters.others(self._env.config.me)):
             with suppress(TransportError):
                 for entry in await self._entries(node, repository, version):

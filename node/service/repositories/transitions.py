@@ -46,7 +46,8 @@ class Transitions:
     """Finishes this node's transitions, and any transitions abandoned by other nodes."""
 
     def __init__(self, env: Environment, cluster: ClusterView, writes: Writes, writer: ListWriter) -> None:
-        self._env, self._cluster = env, cluster
+        self._env = env
+        self._cluster = cluster
         self._catalog = cluster.catalog
         self._writes = writes
         self._writer = writer
@@ -140,7 +141,8 @@ class Transitions:
 
     async def _attend(self, repository: RepoId, edit: Callable[[RepoId, AccessState, Now], Tags] | None = None) -> None:
         """Makes the edit by a confirmed time, and finishes any pending transition. One responsive node does this for all."""
-        me, peers = self._env.config.me, self._cluster.peers
+        me = self._env.config.me
+        peers = self._cluster.peers
         alive = {me, *peers.others} - peers.suspected
         if preferred(repository, VoterSet.of(alive), alive) != me:
             return

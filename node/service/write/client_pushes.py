@@ -41,9 +41,13 @@ class ClientPushes:
         reads: Reads,
         writes: Writes,
     ) -> None:
-        self._reads, self._writes = reads, writes
-        self._journal, self._catalog = journal, catalog
-        self._access, self._protector, self._pushes = access, protector, pushes
+        self._reads = reads
+        self._writes = writes
+        self._journal = journal
+        self._catalog = catalog
+        self._access = access
+        self._protector = protector
+        self._pushes = pushes
 
     async def push(self, request: PushRequest, by: Credential) -> Outcome:
         """Runs a push. Over HTTP, its outcome also accounts for the other copies that git may have sent (D1)."""
@@ -62,7 +66,8 @@ class ClientPushes:
             return await self._pushes.run(request, client)
         admit = partial(self._access.require, by, Right.ADMIN)
         restorer = RestorePusher(self._protector, name, await admit(), admit)
-        restorer.access_version, restorer.may_lack_files = client.access_version, client.may_lack_files
+        restorer.access_version = client.access_version
+        restorer.may_lack_files = client.may_lack_files
         return await self._pushes.run(request, restorer)
 
     async def push_release(self, request: PushRequest, by: Credential) -> Outcome:
@@ -73,7 +78,8 @@ class ClientPushes:
         """Changes the default branch. Returns REJECTED if that branch does not exist, or if its tip lacks the statuses that
         the rules for ``HEAD`` require. ``head`` must be a valid name."""
         who = await self._protector.admit_head(name, by)
-        contexts, seen = self._protector.required_of_head(name, who), None
+        contexts = self._protector.required_of_head(name, who)
+        seen = None
 
         async def admit() -> None:
             if self._protector.required_of_head(name, now := await self._protector.admit_head(name, by)) != contexts:
@@ -113,7 +119,9 @@ class RestorePusher(Pusher):
 
     def __init__(self, protector: Protector, name: RepositoryName, who: Who, admit: Admit) -> None:
         super().__init__(who.name, admit)
-        self._protector, self._name, self._who = protector, name, who
+        self._protector = protector
+        self._name = name
+        self._who = who
 
     async def protect(
         self, updates: Sequence[RefUpdate], quarantine: Quarantine, revalidation: Revalidation

@@ -41,7 +41,8 @@ class ClientWait:
     def on(self, what: str | Callable[[], str], end: Callable[[], object] | None = None) -> Iterator[None]:
         """Describes the wait within the context. ``end`` is called if the client leaves meanwhile."""
         before = self._what, self._end
-        self._what, self._end = (lambda: what) if isinstance(what, str) else what, end or self._end
+        self._what = (lambda: what) if isinstance(what, str) else what
+        self._end = end or self._end
         try:
             yield
         finally:

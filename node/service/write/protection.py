@@ -83,7 +83,8 @@ class Protector:
             wait_s=JUDGED_S,
         )
         """The hook has its own limiter. Otherwise a slow hook would block access changes, which also need the pack limiter."""
-        self._journal, self._replicas = journal, replicas
+        self._journal = journal
+        self._replicas = replicas
         self._access = access
         self._statuses = statuses
 
@@ -92,7 +93,8 @@ class Protector:
         if self._open:
             return None
         access = self._access.state
-        own, owners = access.repository(name.key).protect, inherited(access, name.key)
+        own = access.repository(name.key).protect
+        owners = inherited(access, name.key)
         of_owner = (owners, right_of(access, who, owners.owner)) if owners.rules else None
         return own, of_owner, right_of(access, who, name.key), access.groups_of(who.holder), who.refs
 
@@ -166,7 +168,8 @@ class Protector:
         return (await self._statuses.unmet(name.key, {head: required})).get(head, "")
 
     async def _held(self, outpost: Outpost, updates: Sequence[RefUpdate]) -> Refusals:
-        refs, region = (await self._replicas.get(outpost.id)).applied_register.refs, outpost.region
+        refs = (await self._replicas.get(outpost.id)).applied_register.refs
+        region = outpost.region
         held = {
             each.ref: conflict_ref(region, each.ref, each.old) for each in updates if is_kept(refs, region, each.ref, each.old)
         }
@@ -180,7 +183,8 @@ class Protector:
         register = (await self._replicas.get(name.key)).applied_register
         may_be_exempt = inherited(self._access.state, name.key).rules and mentions_restore(updates, register.refs)
         from_backup = bool(may_be_exempt) and await self._is_from_backup(register)
-        head, grounds = register.head, self.grounds(name, who)
+        head = register.head
+        grounds = self.grounds(name, who)
         judge = partial(refused, self._access.state, who, name.key, head, updates, register.refs, from_backup=from_backup)
         characters = "".join(update.ref for update in updates)  # the time to match patterns grows with the length of the names
         found, if_rewound, contexts = await offloaded(characters, judge)

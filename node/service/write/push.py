@@ -85,7 +85,8 @@ class _Push:
     """The large files that the push points to, and that the repository lacks."""
 
     def checked_against(self, register: Register) -> None:
-        self.marked, self.dropped = register.marked, register.dropped
+        self.marked = register.marked
+        self.dropped = register.dropped
         self.has_files = register.files.count + register.dropped > 0
 
 
@@ -105,11 +106,14 @@ class Pushes:
         quotas: QuotaService,
         files: Adopter,
     ) -> None:
-        self._env, self._storage, self._replicas = env, storage, replicas
+        self._env = env
+        self._storage = storage
+        self._replicas = replicas
         self._distributor = distributor
         self._disk = disk
         self._read_repair = read_repair
-        self._reads, self._writes = reads, writes
+        self._reads = reads
+        self._writes = writes
         self._quotas = quotas
         self._files = files
 
@@ -166,7 +170,8 @@ class Pushes:
 
     async def _refuses_format(self, push: _Push) -> str:
         """Returns the reason for refusing the push's object format, or an empty string."""
-        name, level = push.request.name, self._storage.journal.levels.current.active
+        name = push.request.name
+        level = self._storage.journal.levels.current.active
         register = (await self._replicas.get(name.key)).register
         if push.object_format is register.object_format:
             return ""
@@ -176,7 +181,8 @@ class Pushes:
 
     async def _receive(self, push: _Push) -> Quarantine:
         """Receives the pack. Only a buffered pack can be validated twice, so the node catches up before it streams a pack."""
-        pack, clock = push.request.pack, self._env.clock
+        pack = push.request.pack
+        clock = self._env.clock
         start, whole = await _beginning(pack)
         push.watch.since = clock.now()
         if not whole:
@@ -191,7 +197,8 @@ class Pushes:
         return await self._quarantine(push, start, None)
 
     async def _quarantine(self, push: _Push, start: bytes, rest: AsyncIterator[bytes] | None) -> Quarantine:
-        name, shallow = push.request.name, push.request.shallow
+        name = push.request.name
+        shallow = push.request.shallow
         replica = await self._replicas.get(name.key)
         register = replica.register
         push.deleted_at_version = register.deleted_at_version
@@ -287,7 +294,8 @@ class Pushes:
 
     async def _lacking_files(self, push: _Push, quarantine: Quarantine) -> set[Digest]:
         """Returns the push's large files that are neither in this repository nor in a related one the client may read (L4)."""
-        name, by = push.request.name, push.pusher.by
+        name = push.request.name
+        by = push.pusher.by
         if push.pusher.may_lack_files or not (push.has_files or by):
             return set()
         adopt = partial(self._files.adopt, by=by) if by else None

@@ -31,7 +31,8 @@ class Pusher:
     """Whether the push may point to large files that the repository lacks (L4)."""
 
     def __init__(self, actor: str, admit: Admit) -> None:
-        self.actor, self.admit = actor, admit
+        self.actor = actor
+        self.admit = admit
 
     def select(self, commands: Sequence[Command], level: int) -> tuple[Sequence[RefUpdate], Refusals]:
         return select(commands, level, client=False)
@@ -52,10 +53,14 @@ class ClientPusher(Pusher):
     """Whether the request's options are the client's, so that ``pre_receive`` gets them."""
 
     def __init__(self, access: Access, protector: Protector, request: PushRequest, by: Credential, who: Who) -> None:
-        self._access, self._protector = access, protector
-        self._name, self._say = request.name, request.say
+        self._access = access
+        self._protector = protector
+        self._name = request.name
+        self._say = request.say
         self._options = request.options if self.shows_options else ()
-        self.actor, self.by, self._who = who.name, by, who
+        self.actor = who.name
+        self.by = by
+        self._who = who
         self.may_choose_format = not has_other_end(
             request.name
         )  # a home and its outpost must not end up with different formats

@@ -22,7 +22,8 @@ class QueuedWrite:
     """One submission of a write."""
 
     def __init__(self, replica: ReplicaHost, write: WriteRequest) -> None:
-        self._replica, self._write = replica, write
+        self._replica = replica
+        self._write = write
         self._withdraw = partial(replica.withdraw, write.request.txn)
         self._rechecks: list[asyncio.Task[None]] = []
         self._refusal: NodeError | None = None

@@ -61,14 +61,17 @@ class QuotaService:
     """Reports usage, and enforces quotas on this node's writes. The caller checks the right to see the usage."""
 
     def __init__(self, clock: Clock, storage: Storage, cluster: ClusterView, access: Access) -> None:
-        self._clock, self._storage, self._cluster = clock, storage, cluster
+        self._clock = clock
+        self._storage = storage
+        self._cluster = cluster
         self._access = access
         self._tallies = defaultdict[str, _Tally](_Tally)
         """The usage of each owner or repository that has a quota, by name."""
 
     def limits(self, repository: str) -> Mapping[str, int]:
         """Returns the repository's own quota and its owner's quota, keyed by name."""
-        records, name = self._access.state.records, self._access.state.lists.subject(repository)
+        records = self._access.state.records
+        name = self._access.state.lists.subject(repository)
         owner = self._access.state.present_owner(name.partition("/")[0])
         names = () if owner == SYSTEM else (name, owner)
         return {name: limit for name in names if (limit := quota_of(records.get(name))) is not None}
@@ -114,13 +117,17 @@ class QuotaService:
         return sum([await self._count_below(each, exact=exact) for each in (*former, present)])
 
     async def _count_below(self, name: str, *, exact: bool) -> int:
-        catalog, prefix = self._cluster.catalog, f"{name}/"
-        total, after = 0, prefix
+        catalog = self._cluster.catalog
+        prefix = f"{name}/"
+        total = 0
+        after = prefix
         while page := {key: each for key, each in catalog.names(after, PAGE) if key.startswith(prefix)}:
-            total, after = total + await self._sum(sorted(page.values()), exact=exact), max(page)
+            total = total + await self._sum(sorted(page.values()), exact=exact)
+            after = max(page)
         after = ""
         while trash := catalog.index.having(Kind.TRASH_OWNER, name, after, PAGE):
-            total, after = total + await self._sum(trash, exact=exact), trash[-1]
+            total = total + await self._sum(trash, exact=exact)
+            after = trash[-1]
         return total
 
     async def _sum(self, ids: list[RepoId], *, exact: bool) -> int:
@@ -138,13 +145,16 @@ class QuotaService:
 
     async def _count_here(self, name: str) -> int:
         """Measures usage from the local journal. Every node stores every repository until the repository list is complete."""
-        journal, total, after = self._storage.journal, 0, f"{name}/"
+        journal = self._storage.journal
+        total = 0
+        after = f"{name}/"
         if "/" in name:
             return sum((await journal.sizes([RepoId(name)])).values())
         while page := [
             each.repository for each in await journal.repositories(after, PAGE) if each.repository.startswith(f"{name}/")
         ]:
-            total, after = total + sum((await journal.sizes(page)).values()), page[-1]
+            total = total + sum((await journal.sizes(page)).values())
+            after = page[-1]
         return total
 
     async def _refusal(self, repository: str, size_bytes: int, *, fresh: bool) -> str:
@@ -160,12 +170,15 @@ class QuotaService:
         return ""
 
     async def _recount(self, name: str, *, fresh: bool) -> None:
-        tally, clock = self._tallies[name], self._clock
+        tally = self._tallies[name]
+        clock = self._clock
         unless_after = clock.now() - (0 if fresh else max(COUNT_AGE_S_MAX, REST_TIMES * tally.took_s))
         async with tally.counting:
             if tally.counted_at <= unless_after:
-                began_at, written_bytes = clock.now(), tally.written_bytes
-                tally.counted_bytes, tally.counted_at = await self.count(name), began_at
+                began_at = clock.now()
+                written_bytes = tally.written_bytes
+                tally.counted_bytes = await self.count(name)
+                tally.counted_at = began_at
                 tally.written_bytes -= written_bytes
                 tally.took_s = clock.now() - began_at
 

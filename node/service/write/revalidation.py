@@ -79,6 +79,7 @@ class Revalidation:
                 self._position = (await self._reads.read(self._name, Consistency.LINEARIZABLE)).position
             self._uncompared = ""
         except (ReadUnavailable, Busy, TimeoutError) as error:
-            self._uncompared, self._silent_s = str(error) or f"not within {CATCH_UP_S:g} s", 0.0
+            self._uncompared = str(error) or f"not within {CATCH_UP_S:g} s"
+            self._silent_s = 0.0
             with suppress(ReadUnavailable):  # this node may have applied some changes before the failure
                 self._position = (await self._reads.read(self._name, Consistency.LOCAL)).position

@@ -54,11 +54,13 @@ async def reflog(
 
     ``ref`` is a full or short name, or "" for all refs. A page may exceed ``limit``, because it contains only whole versions.
     """
-    name, created = RepositoryName.parse(register.name), register.deleted_at_version + 1
+    name = RepositoryName.parse(register.name)
+    created = register.deleted_at_version + 1
     until = min(until, register.position.version)
     stop = max(created, until - VERSIONS_MAX)
     entries: list[ReflogEntry] = []
-    size, searched = VERSIONS_PER_READ, 0
+    size = VERSIONS_PER_READ
+    searched = 0
     while until > stop and len(entries) < limit and searched < UPDATES_MAX:
         size = min(size, until - stop)
         changes = [entry.change for entry in await inspector.history(name, until - size, size)]

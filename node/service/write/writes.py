@@ -77,7 +77,10 @@ class Writes:
         reads: Reads,
         access: Access,
     ) -> None:
-        self._env, self._storage, self._cluster, self._transactions = env, storage, cluster, transactions
+        self._env = env
+        self._storage = storage
+        self._cluster = cluster
+        self._transactions = transactions
         self._access = access
         self._replicas = replicas
         self._reads = reads
@@ -136,8 +139,11 @@ class Writes:
         """Changes the default branch. Returns REJECTED if that branch does not exist, or has moved since ``seen``."""
         if seen is None:
             return await self._submit_without_refs(ChangeKind.UPDATE, name, actor, admit, head=head)
-        txn, me, tip = self._env.entropy.txn_id(), self._env.config.me, seen.refs[head].oid
-        unmoved, at_ms = (RefUpdate(head, tip, tip),), self._env.clock.wall_ms()
+        txn = self._env.entropy.txn_id()
+        me = self._env.config.me
+        tip = seen.refs[head].oid
+        unmoved = (RefUpdate(head, tip, tip),)
+        at_ms = self._env.clock.wall_ms()
         request = Request(txn, actor, me, at_ms, unmoved, head=head, marked=seen.marked, dropped=seen.dropped)
         return await self.submit(
             WriteRequest(ChangeKind.UPDATE, name, request, admit, atomic=True, after=seen.deleted_at_version)
@@ -258,7 +264,8 @@ class Writes:
         """Returns the committed push with this idempotency key, searching up to the given version. Returns ``None`` if there is
         no such push. Raises ``HistorySkipped``."""
         journal = self._storage.journal
-        written, skipped = await journal.history(name.key, version - 1, 1), await journal.skipped(name.key)
+        written = await journal.history(name.key, version - 1, 1)
+        skipped = await journal.skipped(name.key)
         done = await self.done_before(ChangeKind.UPDATE, name, key)
         if done is None and (skipped or not written):
             raise HistorySkipped(name.key, skipped.start if skipped else version)
@@ -333,7 +340,8 @@ class Writes:
     async def _with_next_txn(self, write: WriteRequest, rejection: Outcome) -> WriteRequest:
         """Gives a resubmission a new ID, unless a client may look up the present one. In that case the rejection is removed
         from the record, and the request continues with its rejected attempt, which was never proposed (C6)."""
-        txn, write = write.request.txn, replace(write, watch=None)
+        txn = write.request.txn
+        write = replace(write, watch=None)
         if not write.keeps_txn:
             return replace(write, request=replace(write.request, txn=self._env.entropy.txn_id()))
         await self.amend(txn, Outcome(OutcomeKind.UNKNOWN, txn, reason="it was to be checked again", sent=False))
@@ -341,7 +349,9 @@ class Writes:
 
     async def _submit_once(self, write: WriteRequest, began_at: float, *, first: bool) -> Outcome:
         """Waits for a write slot, checks the client's rights, which may have changed meanwhile, and asks the coordinator."""
-        name, txn, clock = write.name, write.request.txn, self._env.clock
+        name = write.name
+        txn = write.request.txn
+        clock = self._env.clock
         write = write if write.watch else replace(write, watch=Stopwatch("queue", clock.now()))
         if problem := await self._refusal(write):
             return problem
@@ -366,7 +376,9 @@ class Writes:
 
     async def _refusal(self, write: WriteRequest) -> Outcome | None:
         """Returns the outcome of a write that this node cannot take now."""
-        config, repository, txn = self._env.config, write.name.key, write.request.txn
+        config = self._env.config
+        repository = write.name.key
+        txn = write.request.txn
         await self._read_repair.wait_in_service(repository)
         voters = (await self._replicas.get(repository)).voters
         if write.kind is ChangeKind.CREATE:
@@ -381,14 +393,16 @@ class Writes:
         """Confirms the name and the client's rights. Returns the version of the list of repositories that was used (N5)."""
         if write.admit is always:
             return write.list_version
-        catalog, label = self._cluster.catalog, (await self._replicas.get(write.name.key)).register.labeled
+        catalog = self._cluster.catalog
+        label = (await self._replicas.get(write.name.key)).register.labeled
         list_version = await catalog.confirm(write.name, label) if catalog.enabled else catalog.version
         await write.admit()
         return list_version
 
     def _submitted(self, write: WriteRequest, list_version: int | None, began_at: float) -> Submitted:
         """Starts the deadline. A request that waits for a slot has none, because it has not been sent to any voter."""
-        request, now = with_root(write.request, write.root, self._storage.journal.levels.current.active), self._env.clock.now()
+        request = with_root(write.request, write.root, self._storage.journal.levels.current.active)
+        now = self._env.clock.now()
         return replace(
             Submitted.timed(write.kind, request, self._env.config.timing, now, waited_s=now - began_at),
             atomic=write.atomic,
@@ -403,7 +417,8 @@ class Writes:
     async def stale(self, write: WriteRequest) -> Outcome | None:
         """Returns a rejection if a large push conflicts with the committed state, and ``None`` otherwise. A rejected pack is
         not copied to any node. This node may be behind, so a majority has to confirm the conflict."""
-        name, request = write.name, write.request
+        name = write.name
+        request = write.request
         pending = Pending.of(self._submitted(write, None, self._env.clock.now()))
         if form((await self._replicas.get(name.key)).register, [pending]).included:
             return None

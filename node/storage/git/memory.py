@@ -21,7 +21,8 @@ log = structlog.get_logger()
 
 POLL_S = 0.2
 
-CGROUPS, OWN_CGROUPS = Path("/sys/fs/cgroup"), Path("/proc/self/cgroup")
+CGROUPS = Path("/sys/fs/cgroup")
+OWN_CGROUPS = Path("/proc/self/cgroup")
 
 
 class Watched(Protocol):

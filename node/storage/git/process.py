@@ -209,7 +209,8 @@ class Git:
             raise
 
     def _limit(self, pid: int, stored_bytes: int) -> None:
-        limits, (_, inherited_s) = self.limits, resource.getrlimit(resource.RLIMIT_CPU)
+        limits = self.limits
+        _, inherited_s = resource.getrlimit(resource.RLIMIT_CPU)
         cpu_s = limits.cpu_s_for(stored_bytes)
         if inherited_s != resource.RLIM_INFINITY:  # only root may raise a hard limit
             cpu_s = min(cpu_s, inherited_s - 1)
@@ -277,7 +278,8 @@ class Spawned:
                 os.killpg(process.pid, signal.SIGKILL)
             process.wait()
         self._running.pop(self._errors, None)
-        began_at, self.began_at = self.began_at, None
+        began_at = self.began_at
+        self.began_at = None
         if began_at is not None:
             self._seconds.add(time.monotonic() - began_at)
         for pipe in (process.stdin, process.stdout, self._errors):

@@ -102,7 +102,8 @@ class RefFiles:
 
     def point_head(self, ref: RefName, *, anew: bool = False) -> None:
         """Points HEAD at ``ref``. Skips the write if HEAD is correct, unless ``anew`` is true, as it must be in a replay."""
-        path, text = f"{self._folder}/HEAD", f"ref: {ref}\n".encode()
+        path = f"{self._folder}/HEAD"
+        text = f"ref: {ref}\n".encode()
         if anew or not _says(path, text):
             self._write(path, text)
 

@@ -69,7 +69,8 @@ class Repositories:
                 self.writes.early[after.name] = early
             self._packs[after.name] = self._packs.get(after.name, 0) + len(packs)
             requests = (request for change in changes for request in change.requests)
-            refs, files = after.refs.resident, RefFiles(folder, touched)
+            refs = after.refs.resident
+            files = RefFiles(folder, touched)
             names = (update.ref for request in requests for update in request.updates)
             changed = {name: refs.get(name) for name in names if in_files(after.refs, name)}
             may_hold_list = refs is not after.refs and after.name not in self._shortened
@@ -90,7 +91,8 @@ class Repositories:
         with self.writes.writing(register.name):
             if (name := self.locations.spelled(register.repository)) is None:
                 return
-            folder, touched = self.locations.need(name), self.writes.touched_of(name)
+            folder = self.locations.need(name)
+            touched = self.writes.touched_of(name)
             if name != register.name or not any(holds(pack_base(folder, it.pack), it.pack) for it in register.packs.values()):
                 self._remove(name)
                 self.writes.touched_of(register.name).entry(folder)
@@ -162,7 +164,8 @@ class Repositories:
             self.write_refs(register)
             return
         with self.writes.writing(register.name):
-            folder, touched = self.locations.path(register.name), self.writes.touched_of(register.name)
+            folder = self.locations.path(register.name)
+            touched = self.writes.touched_of(register.name)
             if folder.is_dir() and not folder.is_symlink():
                 remove_obstacles(folder)
                 complete(folder, register.object_format)

@@ -63,7 +63,8 @@ class DiskObjects:
         own = (QUARANTINE, STAGE, TRASH, *(f"{HOME}/{part}" for part in HOME_PARTS))
         self._own = [f"{self._data_dir}/{name}" for name in own]
         self._closed = False
-        self._usage, self._free_at = shutil.disk_usage(self._data_dir), time.monotonic()
+        self._usage = shutil.disk_usage(self._data_dir)
+        self._free_at = time.monotonic()
         self._threads = Threads(limits.pushes_max + limits.fetches_max + THREADS_SPARE)
         self._sync_threads = Threads(SYNC_THREADS)
         self._git = Git(self._data_dir / HOME, limits, self._threads)

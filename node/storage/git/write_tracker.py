@@ -42,7 +42,8 @@ class WriteTracker:
                 yield
             finally:
                 touched = self.touched_of(name)
-                written, touched.written = touched.written, set()
+                written = touched.written
+                touched.written = set()
                 self.stat_cache.wrote(name, self._locations.path(name), written)
                 if not touched.paths:
                     del self._touched[name]

@@ -273,7 +273,8 @@ class GroupCommit:
         if self._closing:  # do not start: the job would durably record its start, and then be interrupted at once
             self._notify([(write, None, StorageError("the journal is closed"))])
             return
-        connection, end_at = self._connection, time.monotonic() + ALONE_S_MAX
+        connection = self._connection
+        end_at = time.monotonic() + ALONE_S_MAX
         connection.set_progress_handler(lambda: self._closing or time.monotonic() > end_at, PROGRESS_OPS)
         try:
             try:
@@ -369,7 +370,8 @@ class GroupCommit:
     def _put_back(self, failed: Sequence[_Write]) -> Sequence[_Write]:
         """Moves the failed ``later`` writes to the front of the queue (J2). Returns the jobs that must fail: the other failed
         writes and, if any write is requeued, the ``alone`` jobs that were next in the queue."""
-        staying, refused = [write for write in failed if write.later], [write for write in failed if not write.later]
+        staying = [write for write in failed if write.later]
+        refused = [write for write in failed if not write.later]
         with self._lock:
             while staying and self._writes and self._writes[0].alone:
                 refused.append(self._writes.popleft())

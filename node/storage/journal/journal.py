@@ -343,7 +343,8 @@ class SqliteJournal:
 
     async def _load_access(self, members: VoterSet) -> Loaded:
         """Loads ``gitquorum/access``, and leaves a long list of repositories on disk (N7)."""
-        moment, computed = self._list.now, list[Totals]()
+        moment = self._list.now
+        computed = list[Totals]()
 
         def refs(db: sqlite3.Connection, row: RegisterRow) -> RefTable:
             stored = self._list.refs(db, row, moment, computed.append)
@@ -497,7 +498,9 @@ class SqliteJournal:
         self._list.committed()
         self.epochs.committed(db)
         if self._grown or self.epochs.forgot:
-            self._sequence, self._grown, self.epochs.forgot = reads.sequence(db), False, False
+            self._sequence = reads.sequence(db)
+            self._grown = False
+            self.epochs.forgot = False
 
     def _alone(self, work: Callable[[sqlite3.Connection], T]) -> "asyncio.Future[T]":
         """Runs ``work`` outside a transaction. Then rereads the last sequence number, because ``work`` may drop commits."""

@@ -133,7 +133,8 @@ def in_doubt(db: sqlite3.Connection) -> list[RepoId]:
 def history(db: sqlite3.Connection, repository: RepoId, since: int, limit: int) -> tuple[HistoryEntry, ...]:
     """Returns a page of history that ends before any skipped version. Raises ``HistorySkipped`` if it would start at one."""
     entries: list[HistoryEntry] = []
-    size, since = 0, min(max(since, 0), versions.HIGHEST)
+    size = 0
+    since = min(max(since, 0), versions.HIGHEST)
     with closing(versions.rows(db, repository, since, since + limit)) as rows:
         for row in rows:
             if row.version != since + len(entries) + 1:

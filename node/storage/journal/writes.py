@@ -50,7 +50,8 @@ Answer = tuple[WriteVerdict, AcceptorRecord]
 
 Remembered = BoundedDict[str, Accepted]
 """A cache of parsed accepted changes, keyed by their stored text. It saves parsing a change again in the next two writes."""
-ACCEPTED_MAX, ACCEPTED_LENGTH_MAX = 128, 16 * 1024
+ACCEPTED_MAX = 128
+ACCEPTED_LENGTH_MAX = 16 * 1024
 
 
 @dataclass(frozen=True, slots=True)
@@ -117,10 +118,13 @@ def add_history(
     db: sqlite3.Connection, change: Change, certificate: Certificate | None, at_ms: int, sequence: int | None = None
 ) -> int:
     """Adds a history row and returns its sequence number, which defaults to the next unused number."""
-    repository, position = change.repository, change.position
+    repository = change.repository
+    position = change.position
     if certificate is not None and (certificate.repository, certificate.position) != (repository, position):
         raise StorageError("the commit's certificate belongs to another change; nothing was written")
-    version, text, proof = position.version, to_text(change), to_text(certificate) if certificate else None
+    version = position.version
+    text = to_text(change)
+    proof = to_text(certificate) if certificate else None
     sums = history_sum(repository, version, position.digest, text, at_ms), certificate_sum(repository, version, proof)
     sequence = db.execute(_ADD_HISTORY, (sequence, repository, version, position.digest, text, proof, at_ms, *sums)).lastrowid
     for request in change.requests:
@@ -148,7 +152,8 @@ def set_aside(db: sqlite3.Connection, repository: RepoId, aside: SetAside) -> No
 
 def store_certificate(db: sqlite3.Connection, certificate: Certificate) -> None:
     """Adds the certificate to its history row, if the row has none yet. Does nothing if their digests differ."""
-    position, text = certificate.position, to_text(certificate)
+    position = certificate.position
+    text = to_text(certificate)
     old = versions.packed_at(db, certificate.repository, position.version)
     if old is not None and (old.digest, old.certificate) == (position.digest, None):
         versions.thaw(db, certificate.repository, position.version)
@@ -186,7 +191,8 @@ def trim_transactions(db: sqlite3.Connection, transactions_max: int) -> None:
 
 def _moved(row: RegisterRow, record: AcceptorRecord) -> RegisterRow:
     """Returns the row with its acceptor record replaced. The accepted change is stored in a separate row."""
-    ballot, committed = record.promised, record.committed
+    ballot = record.promised
+    committed = record.committed
     return row._replace(
         promised_round=ballot.round,
         promised_node=ballot.node,
@@ -206,7 +212,8 @@ def _store_accepted(
     remembered: Remembered,
 ) -> RegisterRow:
     assert after.accepted is not None
-    repository, text = row.repository, to_text(after.accepted)
+    repository = row.repository
+    text = to_text(after.accepted)
     if len(text) <= ACCEPTED_LENGTH_MAX:
         remembered[text] = after.accepted
     total = accepted_sum(repository, text)

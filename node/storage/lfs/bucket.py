@@ -53,7 +53,8 @@ class S3Bucket:
         name, _, prefix = config.lfs_store.removeprefix("s3://").partition("/")
         self._url = f"{config.lfs_endpoint or f'https://s3.{config.lfs_region}.amazonaws.com'}/{name}"
         self._prefix = f"{prefix}/" if prefix else ""
-        self._credentials, self._region = BucketCredentials(config), config.lfs_region
+        self._credentials = BucketCredentials(config)
+        self._region = config.lfs_region
         self._session: aiohttp.ClientSession | None = None
 
     async def check(self) -> None:
@@ -138,7 +139,8 @@ class S3Bucket:
             query = {**query, "continuation-token": following} if following else None
 
     def _page(self, listing: bytes, before_ms: int) -> tuple[list[LargeFile], str]:
-        page, files = ElementTree.fromstring(listing), []
+        page = ElementTree.fromstring(listing)
+        files = []
         for entry in page.iterfind("{*}Contents"):
             key = _KEY.fullmatch(entry.findtext("{*}Key", "").removeprefix(self._prefix))
             if key and datetime.fromisoformat(entry.findtext("{*}LastModified", "")).timestamp() * 1000 < before_ms:
@@ -197,7 +199,8 @@ class S3Bucket:
             timeout = aiohttp.ClientTimeout(connect=SILENCE_S, sock_connect=CONNECT_S, sock_read=SILENCE_S)
             connector = aiohttp.TCPConnector(limit=0)  # no limit is needed: ``connections_max`` caps the clients
             self._session = aiohttp.ClientSession(connector=connector, timeout=timeout, cookie_jar=aiohttp.DummyCookieJar())
-        target, proxy = URL(url, encoded=True), proxy_options(url)
+        target = URL(url, encoded=True)
+        proxy = proxy_options(url)
         return await self._session.request(method, target, data=body, headers=sent, allow_redirects=False, **proxy)
 
     def _refusal(self, answer: aiohttp.ClientResponse, code: str) -> BucketFailed:

@@ -29,7 +29,8 @@ REFUSALS = (*_EXPIRED, *_UNKNOWN)
 
 class BucketCredentials:
     def __init__(self, config: Config) -> None:
-        self._file, self._profile = config.lfs_credentials_file, config.lfs_credentials_profile
+        self._file = config.lfs_credentials_file
+        self._profile = config.lfs_credentials_profile
         self._latest = Credentials(config.lfs_access_key, config.lfs_secret_key, config.lfs_session_token or None)
         self._file_problem = ""
 
@@ -38,7 +39,8 @@ class BucketCredentials:
         if there are none."""
         if self._file is not None:
             try:
-                self._latest, self._file_problem = await asyncio.to_thread(_read, self._file, self._profile), ""
+                self._latest = await asyncio.to_thread(_read, self._file, self._profile)
+                self._file_problem = ""
             except _Unusable as error:
                 self._file_problem = f"lfs_credentials_file {error}"
                 if not self._latest.access_key:

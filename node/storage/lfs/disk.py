@@ -42,7 +42,8 @@ class DiskFiles:
         self._rescued = rescued
         self._spare_bytes = spare_bytes
         self._threads = Threads(THREADS)
-        self._run, self._numbers = secrets.token_hex(4), count()
+        self._run = secrets.token_hex(4)
+        self._numbers = count()
         self._kept: Counter[str] = Counter()
         self._spared: set[str] | None = None
         """The files that have been used since the current cleanup began. The cleanup must not remove them."""
@@ -100,14 +101,16 @@ class DiskFiles:
     ) -> tuple[int, int]:
         self._spared = spared = set(self._kept)
         try:
-            others, now = await self._threads.run(self._others, prefix, await named()), time.monotonic()
+            others = await self._threads.run(self._others, prefix, await named())
+            now = time.monotonic()
             before = self._unnamed_at.get(prefix, {})
             since = self._unnamed_at[prefix] = {name: before.get(name, now) for name in others - spared}
             self._dying = doomed = {name for name, at in since.items() if now - at >= older_s}
             if doomed:
                 await self._threads.finish(self._remove, doomed, rescue)
         finally:
-            self._spared, self._dying = None, ()
+            self._spared = None
+            self._dying = ()
         return len(doomed), len(others) - len(doomed)
 
     def _others(self, prefix: str, named: Collection[str]) -> set[str]:

@@ -95,7 +95,8 @@ class DiskIncomingFile:
             raise
 
     def close(self) -> None:
-        descriptor, self._descriptor = self._descriptor, None
+        descriptor = self._descriptor
+        self._descriptor = None
         if descriptor is not None:
             self._threads.submit(_discard, descriptor, self._part)
 

@@ -40,11 +40,13 @@ class OutgoingFile:
 
     async def pieces(self) -> AsyncGenerator[bytes | Stored, None]:
         """Implements ``ports.FileStore.read``."""
-        at, size = self._read_to, self._file.size_bytes
+        at = self._read_to
+        size = self._file.size_bytes
         ahead = self._threads.finish(self._step) if at < size else None
         try:
             while ahead is not None:
-                content, end = await ahead, self._read_to
+                content = await ahead
+                end = self._read_to
                 ahead = self._threads.finish(self._step) if end < size else None
                 while at < end:
                     piece = content or await self._piece(at, end - at)
@@ -69,7 +71,8 @@ class OutgoingFile:
 
     def _step(self) -> bytes:
         """Reads and hashes the next step. Returns its content if that is a single piece, as a small file is."""
-        first, end = self._read_to, min(self._read_to + STEP_BYTES, self._file.size_bytes)
+        first = self._read_to
+        end = min(self._read_to + STEP_BYTES, self._file.size_bytes)
         while self._read_to < end:
             piece = self._read(self._read_to, min(PIECE_BYTES, end - self._read_to))
             self._read_to += len(piece)

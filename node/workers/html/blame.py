@@ -40,13 +40,16 @@ def show(git: Git, job: PageJob) -> PageResult:
         "blame", "--incremental", "--no-textconv", commit, "--", job.path, for_s=git.left_s - RESERVE_S
     )
     lines, hurried = file_lines(decode(content), entry.name, git.left_s - RESERVE_S)
-    commits, runs, at = _commits_by_line(git, output), [], 0
+    commits = _commits_by_line(git, output)
+    runs = []
+    at = 0
     for by, group in groupby(map(commits.get, _git_line_numbers(content, len(lines)))):
         count = len(list(group))
         runs.append(Run(by, at + 1, lines[at : at + count]))
         at += count
     html = render("blame.html", job, runs=runs, command="" if complete else git.advice)
-    title, facts = visible(f"Blame of {job.path} at {job.rev}"), facts_of(entry, content, len(lines))
+    title = visible(f"Blame of {job.path} at {job.rev}")
+    facts = facts_of(entry, content, len(lines))
     return PageResult(title, html, commit=commit, hurried=hurried or not complete, is_file=True, facts=facts)
 
 
@@ -62,11 +65,15 @@ def _commits_by_line(git: Git, output: bytes) -> dict[int, Commit]:
     """Parses possibly truncated ``--incremental`` output. Each record ends with ``filename``; each commit is described once."""
     commits: dict[str, Commit] = {}
     lines: dict[int, str] = {}
-    oid, numbers, fields = "", range(0), dict[bytes, bytes]()
+    oid = ""
+    numbers = range(0)
+    fields = dict[bytes, bytes]()
     for line in output.split(b"\n"):
         name, _, value = line.partition(b" ")
         if head := _HEAD.fullmatch(line):
-            oid, numbers, fields = head[1].decode(), range(int(head[2]), int(head[2]) + int(head[3])), {}
+            oid = head[1].decode()
+            numbers = range(int(head[2]), int(head[2]) + int(head[3]))
+            fields = {}
         elif name != b"filename":
             fields[name] = value
         else:

@@ -33,7 +33,8 @@ def log(git: Git, job: PageJob) -> PageResult:
     git.advise("log", job.rev, *where)
     commit = git.commit_id(job.oid, job.rev)
     plain = not job.path or is_plain(job.path)
-    skipped, history = (job.page - 1) * SHOWN, History()
+    skipped = (job.page - 1) * SHOWN
+    history = History()
     if job.path and plain and any(entry.is_file for entry in git.entries(commit, *where)):
         git.advise("log", "--follow", job.rev, *where)
         history = history_of(git, commit, job.path, skipped + SHOWN + 1)
@@ -53,7 +54,8 @@ def log(git: Git, job: PageJob) -> PageResult:
 def one(git: Git, job: PageJob) -> PageResult:
     """Shows a commit, tree or file. For an annotated tag, shows the annotation first, like ``git show``."""
     git.advise("show", job.rev)
-    found, named = git.object(job.oid, job.rev), job.tag_oid or job.oid
+    found = git.object(job.oid, job.rev)
+    named = job.tag_oid or job.oid
     annotations = b"" if found.oid.startswith(named) else _annotations(git, job, named)
     result = _commit(git, job, found.oid) if found.mode == SUBMODULE else files.show(git, job)
     result.html = annotations + result.html
@@ -70,7 +72,8 @@ def _commit(git: Git, job: PageJob, oid: str) -> PageResult:
     try:
         refs, complete = git.limited_output(*words[:2], "--sort=creatordate", *words[2:], for_s=CONTAINS_S)
     except TooMuch:  # one of the refs has a date that git cannot sort
-        refs, complete = b"", False
+        refs = b""
+        complete = False
     having = _having(text_of(refs).split("\n")[:-1] if complete else [], git)
     html = render(
         "commit.html", job, commit=commit, body=decode(body).strip(), whole=whole, diff=diff, having=having, new=commit.oid
@@ -88,7 +91,8 @@ def _having(refs: list[str], git: Git) -> list[str]:
 
 def compare(git: Git, job: PageJob) -> PageResult:
     git.advise("diff", f"{job.base}...{job.rev}")
-    base, topic = git.commit_id(job.base_oid, job.base), git.commit_id(job.oid, job.rev)
+    base = git.commit_id(job.base_oid, job.base)
+    topic = git.commit_id(job.oid, job.rev)
     behind, ahead = map(int, git.output("rev-list", "--left-right", "--count", f"{base}...{topic}").split())
     fork = git.output("merge-base", base, topic, may_find_nothing=True).decode().strip()
     commits = git.commits(f"-n{SHOWN}", topic, f"^{base}")

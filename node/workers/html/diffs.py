@@ -60,7 +60,8 @@ class File(ChangedFile):
     @property
     def lines(self) -> Iterator[tuple[Row, Markup]]:
         """Yields each row together with its text as HTML."""
-        signs, texts = "".join(row.sign for row in self.rows), [row.text for row in self.rows]
+        signs = "".join(row.sign for row in self.rows)
+        texts = [row.text for row in self.rows]
         return zip(self.rows, marked(signs, texts, self.syntax), strict=True)
 
     @property
@@ -108,7 +109,8 @@ def between(git: Git, job: PageJob, old: str, new: str) -> Diff:
     shown = files[job.file - 1 : job.file] if job.file else files[:FILES_MAX]
     lines = sum(file.added + file.removed for file in shown)
     if (len(files) > FILES_MAX and not job.file) or lines > (FILE_LINES_MAX if job.file else LINES_MAX):
-        patch, complete = b"", False
+        patch = b""
+        complete = False
     else:
         paths = (shown[0].old_path, shown[0].path) if job.file else ()
         patch, complete = git.limited_output(*words, "-p", "--full-index", "--", *paths, bytes_max=BYTES_MAX)
@@ -182,9 +184,11 @@ def _hunks(patch: str) -> Iterator[tuple[tuple[str, str], list[Row]]]:
 def _rows(lines: list[str]) -> Iterator[Row]:
     old = new = 0
     for line in lines:
-        sign, text = line[:1], line[1:].removesuffix("\r")
+        sign = line[:1]
+        text = line[1:].removesuffix("\r")
         if hunk := _HUNK.match(line):
-            old, new = int(hunk[1]), int(hunk[2])
+            old = int(hunk[1])
+            new = int(hunk[2])
             yield Row("@", 0, 0, line)
         elif sign == "+":
             yield Row("+", 0, new, text)
@@ -196,4 +200,5 @@ def _rows(lines: list[str]) -> Iterator[Row]:
             yield Row("@", 0, 0, text.strip())
         else:
             yield Row(" ", old, new, text)
-            old, new = old + 1, new + 1
+            old = old + 1
+            new = new + 1

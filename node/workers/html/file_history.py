@@ -40,7 +40,8 @@ def history_of(git: Git, commit: str, path: str, count: int) -> History:
                 history.renames[added] = earlier, path
                 # Omit this path's older commits. They belong to another file, or to this file before an earlier rename.
                 history.oids += oids if oids[-1] == added else _log(git, path, left, commit, f"^{parent}")[0]
-                commit, path = parent, earlier
+                commit = parent
+                path = earlier
                 break
         else:
             history.oids += oids

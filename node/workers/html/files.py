@@ -17,7 +17,8 @@ from node.workers.html.markup import formats
 from node.workers.jobs import IMAGES, RESULT_BYTES_MAX
 from node.workers.readme import find_readme
 
-TEXT_BYTES_MAX, LINES_MAX = 1024**2, 15_000
+TEXT_BYTES_MAX = 1024**2
+LINES_MAX = 15_000
 
 _LFS = re.compile(rb"version https://git-lfs\.github\.com/spec/v1\noid sha256:[0-9a-f]{64}\nsize (\d{1,15})\n")
 
@@ -53,7 +54,8 @@ def _file(git: Git, job: PageJob, entry: Entry, result: PageResult) -> None:
     content = git.blob(entry.oid, TEXT_BYTES_MAX if entry.size <= TEXT_BYTES_MAX else SNIFF_BYTES)
     result.facts = size(entry.size)
     result.has_blame = bool(content) and not is_binary(content) and not is_too_long(entry, content)
-    shown, document = _without_lines(git, job, entry, content), formats.is_rendered(entry.name)
+    shown = _without_lines(git, job, entry, content)
+    document = formats.is_rendered(entry.name)
     if shown is None:
         lines, hurried = file_lines(decode(content), entry.name, git.left_s)
         result.hurried = hurried or (document and not job.source)

@@ -75,7 +75,8 @@ def name(text: object) -> Markup:
 def when(at_s: float) -> Markup:
     """Renders a time. Recent times become placeholders, since pages are cached; ``with_times`` later fills in the age."""
     at_s = min(max(int(at_s), 0), TIME_MAX_S)
-    at, now = datetime.fromtimestamp(at_s, UTC), datetime.now(UTC)
+    at = datetime.fromtimestamp(at_s, UTC)
+    now = datetime.now(UTC)
     words = f"\x00{at_s}\x00" if -DAY_S < now.timestamp() - at_s < RECENT_S else day(at, now)
     return Markup(f'<time datetime="{at:%Y-%m-%dT%H:%M:%SZ}" title="{at.day} {at:%B %Y, %H:%M:%S} UTC">{words}</time>')
 

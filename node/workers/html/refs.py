@@ -77,7 +77,8 @@ def _newest(git: Git, page: int, named: tuple[str, ...]) -> list[Ref]:
         output = git.output(*words, "--sort=-creatordate", *named)
     except TooMuch:  # sort by name if a ref has a date that git cannot sort
         output = git.output(*words, *named)
-    fields, width = output.split(b"\0"), len(_FIELDS)
+    fields = output.split(b"\0")
+    width = len(_FIELDS)
     rows = (map(decode, fields[at : at + width]) for at in range((page - 1) * SHOWN * width, len(fields) - width, width))
     refs = [
         Ref(name.lstrip("\n"), seconds(at), author[:200], subject[:400], kind, oid)

@@ -13,7 +13,9 @@ from node.workers.html.job import PageJob, PageResult
 from node.workers.html.markup.formats import is_rendered
 from node.workers.links import fits
 
-NAMES_MAX, LINES_MAX, FILE_LINES_MAX = 50, 200, 10
+NAMES_MAX = 50
+LINES_MAX = 200
+FILE_LINES_MAX = 10
 GREP_S = 0.8
 AROUND = 120
 """How many characters of a long line are shown before and after the match."""
@@ -28,7 +30,8 @@ def show(git: Git, job: PageJob) -> PageResult:
     where = ("--", entry.path) if entry.path else ()
     top = commit or git.commit_id(job.oid, job.rev)
     names = _names(text_of(git.output("ls-tree", "-r", "-z", "--name-only", top, *where)).split("\0")[:-1], job.query)
-    matches, complete = list[Match](), True
+    matches = list[Match]()
+    complete = True
     if job.query and not job.names_only:
         matches, complete = git.grep(job.query, top, entry.path, GREP_S)
     files, all_shown = _lines(matches, job.query)
@@ -56,7 +59,8 @@ def _names(paths: list[str], query: str) -> list[str]:
 
 def _lines(matches: list[Match], query: str) -> tuple[list[Hits], bool]:
     """Groups the matches by file. Also returns whether all files are included."""
-    files, shown = list[Hits](), 0
+    files = list[Hits]()
+    shown = 0
     for path, group in groupby(matches, itemgetter(0)):
         if shown >= LINES_MAX:
             return files, False
@@ -71,5 +75,6 @@ def _lines(matches: list[Match], query: str) -> tuple[list[Hits], bool]:
 def _marked(line: str, query: str) -> Markup:
     found = re.search(re.escape(query), line, re.IGNORECASE)
     start, end = found.span() if found else (0, 0)
-    before, after = line[max(0, start - AROUND) : start], line[end : end + AROUND].removesuffix("\r")
+    before = line[max(0, start - AROUND) : start]
+    after = line[end : end + AROUND].removesuffix("\r")
     return Markup("{}<mark>{}</mark>{}").format(visible(before), visible(line[start:end]), visible(after))

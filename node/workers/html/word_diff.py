@@ -48,7 +48,8 @@ def _pair(*texts: str) -> list[range] | None:
         return None
     sides = [_WORD.findall(text) for text in texts]
     begin = _common(*sides)
-    before, after = "".join(begin), "".join(_common(*(side[len(begin) :][::-1] for side in sides))[::-1])
+    before = "".join(begin)
+    after = "".join(_common(*(side[len(begin) :][::-1] for side in sides))[::-1])
     if len((before + after).strip()) < (longest - len(before) + len(before.lstrip())) / 4:
         return None
     return [range(len(visible(before)), len(visible(text)) - len(visible(after))) for text in texts]

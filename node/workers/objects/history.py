@@ -28,7 +28,8 @@ def log(git: Git, call: Call) -> CallResult:
     tip = git.commit_id(call.oid, call.rev)
     if call.path and not is_plain(call.path):
         return result_of([])
-    words, skipped = (*call.filters, tip, "--", *filter(None, [call.path])), (call.page - 1) * call.per_page
+    words = (*call.filters, tip, "--", *filter(None, [call.path]))
+    skipped = (call.page - 1) * call.per_page
     oids = git.output("rev-list", f"--skip={skipped}", f"-n{call.per_page + 1}", *words).decode().split()
     commits = [shapes.commit(call, each) for each in parse(git, oids[: call.per_page])]
     if len(oids) <= call.per_page:
@@ -59,13 +60,15 @@ def commit(git: Git, call: Call) -> CallResult:
     if call.media == "diff":
         return result_of(git.output(*_DIFF, "-p", parent, oid))
     files, shown = _diff(git, call, parent, oid, slice((call.page - 1) * call.per_page, call.page * call.per_page))
-    added, removed = sum(file.added for file in files), sum(file.removed for file in files)
+    added = sum(file.added for file in files)
+    removed = sum(file.removed for file in files)
     stats = {"additions": added, "deletions": removed, "total": added + removed}
     return result_of(shapes.commit(call, found) | {"stats": stats, "files": shown}, total=len(files))
 
 
 def compare(git: Git, call: Call) -> CallResult:
-    base, head = git.commit_id(call.base_oid, call.base), git.commit_id(call.oid, call.rev)
+    base = git.commit_id(call.base_oid, call.base)
+    head = git.commit_id(call.oid, call.rev)
     if not (fork := merge_base(git, base, head)):
         raise Absent(f"No common ancestor between {call.base} and {call.rev}.")
     if call.media == "diff":
@@ -109,7 +112,8 @@ def _diff(git: Git, call: Call, old: str, new: str, page: slice) -> tuple[list[C
 
 
 def _file(call: Call, old: str, new: str, file: ChangedFile, patch: str | None) -> Json:
-    removed, renamed = file.mode == NO_MODE, file.path != file.old_path
+    removed = file.mode == NO_MODE
+    renamed = file.path != file.old_path
     entry = Entry(file.old_mode, file.old_oid, 0, file.path) if removed else Entry(file.mode, file.oid, 0, file.path)
     links = shapes.entry_links(call, old if removed else new, entry)
     return {

@@ -51,7 +51,8 @@ def parse(git: Git, oids: Sequence[str]) -> list[Parsed]:
 
 def types_of(git: Git, oids: Iterable[str]) -> dict[str, str]:
     """Returns the type of each object by its full id. Absent objects are left out."""
-    lines, found = [f"{oid}\n" for oid in set(oids) if oid], {}
+    lines = [f"{oid}\n" for oid in set(oids) if oid]
+    found = {}
     for at in range(0, len(lines), BATCH):
         output = git.output("cat-file", "--batch-check", stdin="".join(lines[at : at + BATCH]).encode())
         found.update({oid: kind for oid, kind, *size in map(str.split, output.decode().splitlines()) if size})

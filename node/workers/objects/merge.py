@@ -17,8 +17,10 @@ CONFLICTS_SHOWN = 10
 
 def merge(git: Git, call: Call) -> CallResult:
     """Merges ``call.rev`` into ``call.base``. Like GitHub, it never fast-forwards."""
-    asked, builder = decoded(call.body, NewMerge), Builder(git, call.login)
-    base, head = call.base_oid, git.commit_id(call.oid, call.rev)
+    asked = decoded(call.body, NewMerge)
+    builder = Builder(git, call.login)
+    base = call.base_oid
+    head = git.commit_id(call.oid, call.rev)
     fork = merge_base(git, base, head)
     if fork == head:
         return CallResult(status=204, oid=base)

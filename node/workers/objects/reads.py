@@ -128,7 +128,8 @@ def _file(git: Git, call: Call, entry: Entry) -> CallResult:
 
 def _raw(git: Git, entry: Entry) -> CallResult:
     """Returns the id, size and charset of a file to stream. A binary file gets no charset, or clients would corrupt it."""
-    content, charset = git.blob(entry.oid, CONTENT_BYTES_MAX), ""
+    content = git.blob(entry.oid, CONTENT_BYTES_MAX)
+    charset = ""
     with suppress(UnicodeDecodeError):
         if "\0" not in getincrementaldecoder("utf-8")().decode(content, final=len(content) == entry.size):
             charset = "utf-8"

@@ -8,13 +8,15 @@ from node.workers.jobs import PARTIAL_CACHE_S
 from node.workers.objects.calls import CallResult, Search
 from node.workers.objects.lookup import valid
 
-CHECK_S, GREP_S = 0.8, 3.0
+CHECK_S = 0.8
+GREP_S = 3.0
 TEXT_LENGTH_MAX = 500
 
 
 def run(git: Git, job: Search) -> CallResult:
     try:
-        commit, path = git.commit_id(job.oid, job.rev), git.locate(job)[1].path
+        commit = git.commit_id(job.oid, job.rev)
+        path = git.locate(job)[1].path
     except Absent as absent:
         return CallResult(problem="no-such-path", detail=str(absent), cache_s=0)
     if job.regex:

@@ -67,16 +67,20 @@ def content(call: Call, rev: str, entry: Entry, submodule_url: str = "") -> Json
 
 def entry_links(call: Call, rev: str, entry: Entry, submodule_url: str = "") -> Json:
     """Returns the URLs of an entry. If the entry's path cannot appear in a URL, the URLs use its object id instead."""
-    path, rev = escaped(entry.path), escaped(rev)
-    url, place = f"{call.api_url}/contents/{path}?ref={rev}", f"{rev}:{path}"
+    path = escaped(entry.path)
+    rev = escaped(rev)
+    url = f"{call.api_url}/contents/{path}?ref={rev}"
+    place = f"{rev}:{path}"
     if entry.mode == SUBMODULE:
-        (site, *parent), api = call.web_url.rsplit("/", 2), call.api_url.rsplit("/", 2)[0]
+        site, *parent = call.web_url.rsplit("/", 2)
+        api = call.api_url.rsplit("/", 2)[0]
         name = repository_here(submodule_url, "/".join(parent), call.own_urls)
         links = {"git_url": f"{api}/{name}/git/trees/{entry.oid}", "html_url": f"{site}/{name}/files/{entry.oid}"}
         return {"url": url, **(links if name else dict.fromkeys(links)), "download_url": None}
     git_url = pointer(call, type_of(entry.mode), entry.oid)["url"]
     if not fits(entry.path):
-        url, place = git_url, entry.oid
+        url = git_url
+        place = entry.oid
     download_url = f"{call.web_url}/raw/{place}" if entry.is_file else None
     return {"url": url, "git_url": git_url, "html_url": f"{call.web_url}/files/{place}", "download_url": download_url}
 

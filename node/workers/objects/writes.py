@@ -21,13 +21,15 @@ from node.workers.objects.shapes import Json, result_of
 
 
 def put_file(git: Git, call: Call) -> CallResult:
-    asked, builder = decoded(call.body, calls.PutFile), Builder(git, call.login)
+    asked = decoded(call.body, calls.PutFile)
+    builder = Builder(git, call.login)
     content = _bytes(asked.content, "base64", call.path)
     with git.reader() as reader:
         editor = TreeEditor(git, reader, call.oid)
         old = editor.get(call.path)
         _check_file(call.path, old, asked.sha)
-        mode, oid = _mode(old), builder.blob(content)
+        mode = _mode(old)
+        oid = builder.blob(content)
         check_content(git, call.path, mode, content)
         editor.put(call.path, mode, oid)
     shown = shapes.content(call, call.rev, Entry(f"{mode:o}", oid, len(content), call.path))
@@ -61,13 +63,15 @@ def repeat_commit(git: Git, call: Call) -> CallResult:
 
 
 def create_blob(git: Git, call: Call) -> CallResult:
-    asked, builder = decoded(call.body, calls.NewBlob), Builder(git, call.login)
+    asked = decoded(call.body, calls.NewBlob)
+    builder = Builder(git, call.login)
     oid = builder.blob(_bytes(asked.content, asked.encoding, "the blob"))
     return result_of(shapes.pointer(call, "blob", oid), oid=oid, pack=builder.pack())
 
 
 def create_tree(git: Git, call: Call) -> CallResult:
-    entries, builder = decoded(call.body, calls.NewTree).tree, Builder(git, call.login)
+    entries = decoded(call.body, calls.NewTree).tree
+    builder = Builder(git, call.login)
     if call.rev and not {"tree", "commit"} & set(types_of(git, [call.oid]).values()):
         raise Refused(f"base_tree {call.rev} is not a tree or a commit in this repository.")
     named = [(entry.sha, shapes.type_of(entry.mode.zfill(6))) for entry in entries if isinstance(entry.sha, str)]
@@ -89,7 +93,8 @@ def create_tree(git: Git, call: Call) -> CallResult:
 
 
 def create_commit(git: Git, call: Call) -> CallResult:
-    asked, builder = decoded(call.body, calls.NewCommit), Builder(git, call.login)
+    asked = decoded(call.body, calls.NewCommit)
+    builder = Builder(git, call.login)
     _require(git, [(asked.tree, "tree"), *((parent, "commit") for parent in asked.parents)])
     check_changes(git, next(iter(asked.parents), ""), asked.tree)
     asked.author = asked.author or builder.caller
@@ -98,7 +103,9 @@ def create_commit(git: Git, call: Call) -> CallResult:
 
 
 def create_tag(git: Git, call: Call) -> CallResult:
-    asked, builder, made = decoded(call.body, calls.NewTag), Builder(git, call.login), Tag()
+    asked = decoded(call.body, calls.NewTag)
+    builder = Builder(git, call.login)
+    made = Tag()
     try:
         check_ref_format(f"refs/tags/{asked.tag}")
     except BadRefName as error:
@@ -114,7 +121,8 @@ def create_tag(git: Git, call: Call) -> CallResult:
 
 def set_ref(git: Git, call: Call) -> CallResult:
     """Prepares a ref update. If ``call.base_oid`` is set, the new value must descend from that commit."""
-    ((name, oid),), old = call.refs, call.base_oid
+    ((name, oid),) = call.refs
+    old = call.base_oid
     types = types_of(git, [oid, old])
     if oid not in types:
         raise Refused("Object does not exist")

@@ -43,7 +43,9 @@ http {{
 
 class BundledCluster:
     def __init__(self, cluster, folder, port):
-        self.cluster, self.folder, self.url = cluster, folder, f"http://127.0.0.1:{port}"
+        self.cluster = cluster
+        self.folder = folder
+        self.url = f"http://127.0.0.1:{port}"
         self.call("PATCH", "/access", {"ada": {"kind": "user"}, "bob": {"kind": "user"}})
         self.tokens = {
             name: self.call("POST", "/tokens", {"for": name, "name": "test", "may": "all"})["token"] for name in ("ada", "bob")
@@ -84,7 +86,8 @@ class BundledCluster:
     def listed(self, name, who="", url=""):
         headers = {"Content-Type": "application/x-git-upload-pack-request", "Git-Protocol": "version=2"}
         headers |= {"Authorization": f"Bearer {self.tokens[who]}"} if who else {}
-        repository, body = f"{url or self.url}/ada/{name}.git", b"0017command=bundle-uri\n00010000"
+        repository = f"{url or self.url}/ada/{name}.git"
+        body = b"0017command=bundle-uri\n00010000"
         answer = urllib3.request("POST", f"{repository}/git-upload-pack", body=body, headers=headers, timeout=60)
         assert answer.status == 200, answer.data
         return next(iter(re.findall(rf"uri={repository}/bundles/(.*)", answer.data.decode())), None)
@@ -93,7 +96,8 @@ class BundledCluster:
         return wait(lambda: self.listed(name, who), 60, "a bundle is listed")
 
     def clone(self, name, into, who=""):
-        remote, options = self.remote(name, ""), []
+        remote = self.remote(name, "")
+        options = []
         if not ASKS_FOR_BUNDLES and (file := self.listed(name, who)):
             options = [f"--bundle-uri={remote}/bundles/{file}"]
         helper = f"!echo username=x; echo password={self.tokens[who]}; :" if who else ""
@@ -132,7 +136,8 @@ def etag_of(file):
 def site(tmp_path_factory):
     if not shutil.which("nginx", path=f"{os.environ['PATH']}:/usr/sbin"):
         pytest.skip("nginx is not installed")
-    folder, (port,) = tmp_path_factory.mktemp("bundles"), free_ports(1)
+    folder = tmp_path_factory.mktemp("bundles")
+    (port,) = free_ports(1)
     with patch.dict(os.environ, GITQUORUM_BUNDLE_BYTES_MIN="10000"), lab(nodes=4, access="tokens") as cluster:
         (config,) = (block for block in PAGE.read_text().split("```") if "proxy_cache_path" in block)
         config = re.sub(r".*(ssl_| server git).*\n", "", config).replace("https://", "http://")
@@ -191,7 +196,8 @@ def test_private_bundle_requires_access_and_is_not_cached(site, tmp_path):
 def test_every_node_serves_an_identical_bundle(site):
     site.create("same", public=True, size=700_000)
     file = site.bundle("same")
-    whole, etag = site.get("same", file).data, etag_of(file)
+    whole = site.get("same", file).data
+    etag = etag_of(file)
     assert subprocess.check_output(["sha256sum"], input=whole).split()[0].decode() == etag.strip('"')
     for url in (node.url for node in site.cluster.nodes):
         assert site.listed("same", url=url) == file
@@ -209,7 +215,8 @@ def test_every_node_serves_an_identical_bundle(site):
 
 @pytest.mark.parametrize("how", ["sweep", "rewind", "tag", "delete", "private"])
 def test_a_bundle_is_withdrawn_when_its_content_is_removed_or_made_private(site, how):
-    work, url = site.create(how, public=True), site.cluster.node(2).url
+    work = site.create(how, public=True)
+    url = site.cluster.node(2).url
     file = site.bundle(how)
     match how:
         case "sweep":

@@ -167,7 +167,8 @@ def test_an_empty_clone_can_push_its_first_commit_through_another_node(cluster: 
 
 @over("direct", "ssh")
 def test_an_atomic_push_with_one_bad_ref_changes_nothing_on_any_node(cluster: Cluster, pushed: str, work: Work) -> None:
-    before, version = cluster.refs(1, pushed), cluster.agree(pushed)
+    before = cluster.refs(1, pushed)
+    version = cluster.agree(pushed)
     ran = work.git("push", "--atomic", cluster.url(2, pushed), "main:good", "main:refs/changes/1", ok=False)
     assert "main -> good (atomic push failure)" in ran.err
     assert f"main -> refs/changes/1 (refs/changes{NOT_WRITABLE}" in ran.err
@@ -180,7 +181,8 @@ def test_an_atomic_push_with_one_bad_ref_changes_nothing_on_any_node(cluster: Cl
 
 def test_server_rejects_a_whole_atomic_push_with_one_stale_ref(cluster: Cluster, pushed: str, work: Work) -> None:
     """git detects a stale ref itself, so this test sends the request directly to check the server."""
-    old, new = work.tip("main~1"), work.tip("main")
+    old = work.tip("main~1")
+    new = work.tip("main")
     commands = [(ZERO, new, "refs/heads/good"), (old, new, "refs/heads/main")]
     capabilities = "report-status side-band-64k atomic object-format=sha1"
     report = push(cluster.url(2), pushed, commands, pack_of(), capabilities=capabilities)
@@ -376,7 +378,8 @@ class Memory:
 @contextmanager
 def watched(cluster: Cluster) -> Iterator[Memory]:
     """Samples every 20 ms while the block runs."""
-    memory, ended = Memory(cluster), Event()
+    memory = Memory(cluster)
+    ended = Event()
 
     def watch() -> None:
         while not ended.wait(0.02):
@@ -410,7 +413,8 @@ def test_pushing_and_cloning_100_mib_keeps_node_memory_bounded(
         git("clone", "--quiet", "--bare", cluster.url(2, pushed), "copy", cwd=tmp_path)
         cloned_s = time.monotonic() - began
         assert cluster.agree(pushed, timeout_s=60) == 3, "every node has taken the pack while it was watched"
-    own, with_git = memory.growth(memory.peak), memory.growth(memory.peak_with_git)
+    own = memory.growth(memory.peak)
+    with_git = memory.growth(memory.peak_with_git)
     print(f"100 MiB: push {push.seconds:.1f} s, clone {cloned_s:.1f} s, MiB grown {own}, with git {with_git}")  # noqa: T201
     assert max(own.values()) < 80, own
     assert max(with_git.values()) < 160, with_git

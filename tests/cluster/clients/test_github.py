@@ -55,12 +55,14 @@ MODELS = {
 @pytest.fixture
 def unused(monkeypatch):
     """Makes every request validate its JSON response. Returns the set of routes that have not been called successfully yet."""
-    routes, send = set(ROUTES) - {each for each in ROUTES if each.path.endswith("/graphql")}, requests.Session.send
+    routes = set(ROUTES) - {each for each in ROUTES if each.path.endswith("/graphql")}
+    send = requests.Session.send
     routes -= set(ROUTES[: len(SETTINGS)])  # these are covered by tests/integration/api/github/test_settings.py
     routes -= {each for each in ROUTES if re.search("/(status|releases)", each.path)}  # covered by integration tests
 
     def checked(session, prepared, **options):
-        answer, path = send(session, prepared, **options), unquote(urlsplit(prepared.url).path)
+        answer = send(session, prepared, **options)
+        path = unquote(urlsplit(prepared.url).path)
         if answer.ok:
             routes.difference_update(each for each in ROUTES if each.method == prepared.method and each.pattern.match(path))
         if "json" in answer.headers.get("content-type", ""):
@@ -180,7 +182,8 @@ def test_the_examples_in_the_manual_work(ssh, tmp_path):
 
 @pytest.mark.slow
 def test_a_created_blob_survives_a_crash_of_the_node_that_received_it(direct, tmp_path):
-    name, content = direct.create(), os.urandom(300_000)
+    name = direct.create()
+    content = os.urandom(300_000)
     start = direct.post(1, f"/repos/{name}/commits", files({"a": "1"})).body["commit"]
     with client(direct, 1) as one, client(direct, 2) as two, client(direct, 3) as three:
         blob = one.get_repo(name).create_git_blob(b64encode(content).decode(), "base64")

@@ -60,7 +60,8 @@ class People:
     def receiver(self, secret: str) -> Iterator[Path]:
         """Runs the example receiver from the documentation. Yields the file that collects its output."""
         program = (ROOT / "docs/use/webhooks.md").read_text().partition("```python\n")[2].partition("```")[0]
-        printed, env = self.cluster.folder / "printed", {**os.environ, "HOOK_SECRET": secret, "PORT": str(self.port)}
+        printed = self.cluster.folder / "printed"
+        env = {**os.environ, "HOOK_SECRET": secret, "PORT": str(self.port)}
         with printed.open("w") as file, subprocess.Popen([sys.executable, "-c", program], env=env, stdout=file) as process:
             try:
                 yield printed
@@ -80,7 +81,8 @@ def people(tmp_path: Path) -> Iterator[People]:
 
 @pytest.mark.slow
 def test_a_webhook_can_be_added_used_and_removed(people: People, tmp_path: Path) -> None:
-    cluster, add = people.cluster, f"hook add ci {people.target}/s3cr3t --repos"
+    cluster = people.cluster
+    add = f"hook add ci {people.target}/s3cr3t --repos"
     people.types("bob", "repo create bob/web")
     refused = people.types("bob", f"hook add ci {cluster.url(1)}/ --repos bob/*", ok=False)
     assert (refused.code, "is not in hook_targets" in refused.err) == (Exit.USAGE, True)

@@ -67,7 +67,8 @@ def places(cluster: Cluster, name: str) -> dict[int, tuple[int, str, dict[str, s
 def moving_nothing(cluster: Cluster, name: str) -> Iterator[None]:
     """Asserts that the block neither changes the repository nor leaves a file behind on any node."""
     cluster.agree(name)
-    before, littered = places(cluster, name), litter(cluster)
+    before = places(cluster, name)
+    littered = litter(cluster)
     yield
 
     def clean() -> bool:
@@ -347,7 +348,8 @@ def test_two_hundred_misbehaving_clients_do_not_delay_a_push(rabbitmq: Cluster, 
 @pytest.mark.alone
 @pytest.mark.parametrize("content", [b"text", b"\0"], ids=["plain", "for git"])
 def test_a_hundred_concurrent_pushes_to_one_repository_succeed_despite_bad_clients(rabbitmq: Cluster, content: bytes) -> None:
-    name, together = rabbitmq.create(label="rush"), Barrier(100)
+    name = rabbitmq.create(label="rush")
+    together = Barrier(100)
     pushes = {f"refs/heads/b{number}": history(content=content + b"%d" % number) for number in range(100)}
 
     def pushed(number: int, ref: str) -> str:
@@ -453,7 +455,8 @@ class Forger:
     def messages(self, base: Position, oid: str) -> list[Message]:
         """Returns one message of each kind that changes a node's state. The messages use a ballot above all existing ones."""
         ballot = Ballot(10**9, self.me, 1)
-        change, digest = self.change(base, oid), self.voters.digest
+        change = self.change(base, oid)
+        digest = self.voters.digest
         votes = tuple(SignedVote(node, 1, b"\0" * 64) for node in self.voters.nodes)
         certificate = Certificate(
             self.repository, digest, 2, change.position, ballot, votes, SignedVote(self.me, 1, b"\0" * 64)

@@ -16,7 +16,8 @@ from tests.support.waiting import wait
 @pytest.mark.slow
 @pytest.mark.timeout(240)
 def test_a_signed_in_laptop_keeps_working_after_a_node_moves(tmp_path, monkeypatch, request):
-    laptop, ca = tmp_path / "Ada's laptop", tmp_path / "cert.pem"
+    laptop = tmp_path / "Ada's laptop"
+    ca = tmp_path / "cert.pem"
     laptop.mkdir()
     environment = {"PATH": os.environ["PATH"], "HOME": str(laptop), "GIT_TERMINAL_PROMPT": "0", "GIT_CONFIG_NOSYSTEM": "1"}
     environment["GITQUORUM_SYSTEM_ROOT"] = str(laptop)
@@ -35,14 +36,16 @@ def test_a_signed_in_laptop_keeps_working_after_a_node_moves(tmp_path, monkeypat
     monkeypatch.setenv("SSL_CERT_FILE", str(ca))
     machines = Machines(tmp_path, access="tokens")
     request.addfinalizer(machines.close)
-    url, spare = machines.urls[0], base_port(2)
+    url = machines.urls[0]
+    spare = base_port(2)
     config = machines.folders[0] / "node.toml"
     config.write_text(f"ssh_port = {spare}\n{config.read_text()}")
     for number in range(3):
         machines.start(number)
     wait(machines.ready, 90, "three nodes are ready")
     assert operator("selfcheck")["cloned_from"] == "node-3"
-    admin, guest = operator("user", "add", "ada", "--admin")["token"], operator("user", "add", "bob")["token"]
+    admin = operator("user", "add", "ada", "--admin")["token"]
+    guest = operator("user", "add", "bob")["token"]
 
     assert "--ca-file" in cli("login", url, code=4)
     assert "as ada/first" in cli("login", url, "--ca-file", ca, stdin=f"{admin}\r\n".encode("utf-16"))
@@ -64,7 +67,8 @@ def test_a_signed_in_laptop_keeps_working_after_a_node_moves(tmp_path, monkeypat
     assert "could not read Username" in run("git", "-C", "web", "fetch", code=128, GIT_SSL_CAINFO=str(ca))
 
     machines.stop(2)
-    config, old = machines.folders[2] / "node.toml", machines.urls[2]
+    config = machines.folders[2] / "node.toml"
+    old = machines.urls[2]
     config.write_text(config.read_text().replace(old.rpartition(":")[2], str(spare + 1)))
     machines.urls[2] = f"https://localhost:{spare + 1}"
     machines.start(2)

@@ -24,7 +24,8 @@ def on_disk(cluster: Cluster, node: int, content: bytes) -> Path:
 
 
 def test_a_pushed_file_is_still_served_after_one_node_has_died(ssh: SshCluster, work: Work, tmp_path: Path) -> None:
-    name, logo = ssh.create(), os.urandom(3_000_000)
+    name = ssh.create()
+    logo = os.urandom(3_000_000)
     track(work, logo=logo)
     ssh.kill(3)
     assert "committed on 2/3" in work.git("push", ssh.url(1, name), "main").said
@@ -54,7 +55,8 @@ def test_a_push_that_lacks_a_large_file_is_refused_by_default(direct: Cluster, w
 
 
 def test_an_interrupted_download_resumes_and_a_corrupt_copy_is_replaced(direct: Cluster, work: Work, tmp_path: Path) -> None:
-    name, logo = direct.create(), os.urandom(2_000_000)
+    name = direct.create()
+    logo = os.urandom(2_000_000)
     track(work, logo=logo)
     work.git("push", direct.url(1, name), "main")
     copy = direct.clone(2, name, tmp_path / "copy")
@@ -71,7 +73,8 @@ def test_an_interrupted_download_resumes_and_a_corrupt_copy_is_replaced(direct: 
 
 
 def test_verify_repairs_a_corrupt_copy_and_reports_an_unrecoverable_file(direct: Cluster, work: Work) -> None:
-    name, logo = direct.create(), os.urandom(100_000)
+    name = direct.create()
+    logo = os.urandom(100_000)
     track(work, logo=logo)
     work.git("push", direct.url(1, name), "main")
     direct.agree(name)
@@ -92,7 +95,8 @@ def test_verify_repairs_a_corrupt_copy_and_reports_an_unrecoverable_file(direct:
 
 
 def test_a_lock_blocks_other_users_until_an_admin_unlocks_the_file(ssh: SshCluster, work: Work, tmp_path: Path) -> None:
-    name, bob = ssh.create(), f"bob{os.getpid()}"
+    name = ssh.create()
+    bob = f"bob{os.getpid()}"
     track(work, logo=b"first")
     work.git("remote", "add", "origin", ssh.url(1, name))
     work.git("push", "origin", "main")
@@ -109,7 +113,8 @@ def test_a_lock_blocks_other_users_until_an_admin_unlocks_the_file(ssh: SshClust
 
 
 def test_exactly_one_of_twenty_concurrent_locks_on_a_path_succeeds(direct: Cluster) -> None:
-    path, headers = f"/{direct.create()}.git/info/lfs/locks", {"Content-Type": "application/vnd.git-lfs+json"}
+    path = f"/{direct.create()}.git/info/lfs/locks"
+    headers = {"Content-Type": "application/vnd.git-lfs+json"}
     with ThreadPoolExecutor(20) as pool:
         answers = list(pool.map(lambda n: direct.post(1 + n % 3, path, {"path": "logo.psd"}, headers), range(20)))
     assert sorted(answer.status for answer in answers) == [201] + [409] * 19
@@ -117,7 +122,8 @@ def test_exactly_one_of_twenty_concurrent_locks_on_a_path_succeeds(direct: Clust
 
 
 def test_refs_can_be_migrated_before_their_large_files(direct: Cluster, work: Work, tmp_path: Path) -> None:
-    old, new = direct.url(1, direct.create()), direct.url(2, direct.create())
+    old = direct.url(1, direct.create())
+    new = direct.url(2, direct.create())
     track(work, logo=os.urandom(5000))
     track(work, logo=os.urandom(5000), film=os.urandom(90_000))
     work.git("push", old, "main")
@@ -135,7 +141,8 @@ def test_refs_can_be_migrated_before_their_large_files(direct: Cluster, work: Wo
 @pytest.mark.slow
 @pytest.mark.early
 def test_import_and_restore_include_the_large_files(direct: Cluster, work: Work, tmp_path: Path) -> None:
-    old, logo = direct.create(), os.urandom(300_000)
+    old = direct.create()
+    logo = os.urandom(300_000)
     track(work, logo=logo)
     work.git("push", direct.url(1, old), "main")
     new = f"{old}-imported"
@@ -152,7 +159,8 @@ def test_import_and_restore_include_the_large_files(direct: Cluster, work: Work,
 
 
 def test_a_fork_survives_the_deletion_of_its_parent(direct: Cluster, work: Work, tmp_path: Path) -> None:
-    parent, logo = direct.create(), os.urandom(100_000)
+    parent = direct.create()
+    logo = os.urandom(100_000)
     work.commit(size=300_000)
     work.git("push", direct.url(1, parent), "main")
     track(work, logo=logo)

@@ -24,7 +24,8 @@ PAGE = ROOT / "docs/run/scaling.md"
 @pytest.mark.slow
 @pytest.mark.skipif(not shutil.which("haproxy"), reason="haproxy is not installed")
 def test_clients_of_the_load_balancer_do_not_notice_a_stopped_node(tmp_path, monkeypatch):
-    ca, machines = str(tmp_path / "cert.pem"), Machines(tmp_path, access="tokens")
+    ca = str(tmp_path / "cert.pem")
+    machines = Machines(tmp_path, access="tokens")
     monkeypatch.setenv("SSL_CERT_FILE", ca)
     https, ssh, *behind = range(start := base_port(5), start + 5)
     (config,) = (block for block in PAGE.read_text().split("```") if "listen https" in block)

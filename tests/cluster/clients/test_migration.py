@@ -40,7 +40,8 @@ class Releases:
     """Makes releases in Gitea, and remembers the checksums of their files."""
 
     def __init__(self, server: Gitea, name: str) -> None:
-        self._server, self._path = server, f"/repos/{name}/releases"
+        self._server = server
+        self._path = f"/repos/{name}/releases"
         self._releases: dict[str, Any] = {}
         self._assets: dict[tuple[str, str], int] = {}
         self.checksums: dict[tuple[str, str], str] = {}
@@ -63,7 +64,8 @@ class Releases:
         """A file that replaces another has the same name and size."""
         if (tag, file) in self._assets:
             call(self._server, "DELETE", f"{self._at(tag)}/assets/{self._assets[tag, file]}")
-        url, content = f"{self._server.url}/api/v1{self._at(tag)}/assets?name={file}", os.urandom(300_000)
+        url = f"{self._server.url}/api/v1{self._at(tag)}/assets?name={file}"
+        content = os.urandom(300_000)
         headers = {"Authorization": f"token {self._server.token}"}
         answer = urllib3.request("POST", url, fields={"attachment": (file, content)}, headers=headers, timeout=60)
         self._assets[tag, file], self.checksums[tag, file] = answer.json()["id"], sha256(content).hexdigest()
@@ -113,7 +115,8 @@ def test_an_organization_is_migrated_from_gitea_and_later_updated(tmp_path: Path
     if not (program := shutil.which("gitea") or shutil.which("gitea", path=Path(sys.prefix, "gitea", "bin"))):
         pytest.skip("Gitea is not installed; run: make gitea")
     names = [f"acme/r{number}" for number in range(REPOSITORIES)]
-    private, archived = set(names[1::3]), set(names[2::3])
+    private = set(names[1::3])
+    archived = set(names[2::3])
     works = {name: Work.init(tmp_path / name.replace("/", "-")) for name in names}
     files: dict[str, dict[str, bytes]] = {name: {} for name in names}
     cluster = Cluster(tmp_path / "cluster", "direct", None, settings={"GITQUORUM_ACCESS": "tokens", "LOGNAME": "ada"})

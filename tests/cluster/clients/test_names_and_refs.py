@@ -13,7 +13,8 @@ pytestmark = [pytest.mark.cluster, pytest.mark.slow]
 
 @pytest.mark.long
 def test_unusual_names_and_refs_survive_gc_fork_mirror_import_and_restore(ssh, work, tmp_path):
-    name, logo = "ada/.GitHub", os.urandom(1000)
+    name = "ada/.GitHub"
+    logo = os.urandom(1000)
     assert ssh.post(1, "/repos", {"repo_id": name}).ok
     track(work, logo=logo)
     refs = {"refs/heads/main": work.tip()}

@@ -35,7 +35,8 @@ def test_every_push_is_immediately_readable_from_another_node(cluster: Cluster, 
     name = cluster.create()
     for number in range(6):
         oid = work.commit(f"commit {number}")
-        taker, reader = 1 + number % 3, 1 + (number + 1) % 3
+        taker = 1 + number % 3
+        reader = 1 + (number + 1) % 3
         work.git("push", cluster.url(taker, name), "HEAD:main")
         assert cluster.ls_remote(reader, name) == {"refs/heads/main": oid}
     assert cluster.agree(name) == 7

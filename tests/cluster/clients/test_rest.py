@@ -104,7 +104,8 @@ def test_a_recreated_repository_continues_its_earlier_history(rabbitmq: Cluster,
 
 @pytest.mark.smoke
 def test_a_repeated_idempotency_key_gets_the_same_answer_from_every_node(rabbitmq: Cluster) -> None:
-    name, key = fresh(), secrets.token_hex(16)
+    name = fresh()
+    key = secrets.token_hex(16)
     first = create(rabbitmq, 1, name, Idempotency_Key=key)
     assert first.status == 201
     for node in (2, 3, 1):
@@ -124,7 +125,8 @@ def test_a_repeated_idempotency_key_gets_the_same_answer_from_every_node(rabbitm
 
 
 def test_an_idempotency_key_is_honoured_by_a_node_that_was_down(direct: Cluster) -> None:
-    name, key = fresh(), secrets.token_hex(16)
+    name = fresh()
+    key = secrets.token_hex(16)
     direct.kill(3)
     first = create(direct, 1, name, Idempotency_Key=key)
     assert first.json["committed_on"] == ["node-1", "node-2"]

@@ -36,7 +36,8 @@ def test_python_semantic_release_can_publish_a_release(tmp_path):
             each["node_id"] for each in request(url, "GET", f"/repos/{cluster.create('ada/app')}/replicas").body["replicas"]
         }
         (url,) = (node.url for node in cluster.nodes if node.id not in voters)
-        remote, work = f"{url}/ada/app.git", tmp_path / "app"
+        remote = f"{url}/ada/app.git"
+        work = tmp_path / "app"
         git("init", "--initial-branch=main", str(work), cwd=tmp_path)
         (work / "pyproject.toml").write_text(SETTINGS.format(url=url))
         for words in ("add", "."), ("commit", "-m", "feat: add a shopping cart"), ("remote", "add", "origin", remote):

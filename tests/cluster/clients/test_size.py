@@ -107,7 +107,8 @@ def damage(pack: Path) -> None:
 
 
 def test_nodes_use_little_memory_to_transfer_large_files(roomy: Path) -> None:
-    source, copy = roomy / "source.git", roomy / "copy.git"
+    source = roomy / "source.git"
+    copy = roomy / "copy.git"
     git("init", "--quiet", "--bare", str(source), cwd=roomy)
     git("init", "--quiet", "--bare", str(copy), cwd=roomy)
     with closing(Cluster(roomy / "cluster", "direct")) as cluster, timed() as elapsed:

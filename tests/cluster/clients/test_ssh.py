@@ -153,7 +153,8 @@ def test_32_openssh_clients_can_connect_concurrently(ssh: SshCluster, name: str,
 
 
 def test_keys_are_added_listed_and_removed_through_the_cli(ssh: SshCluster, tmp_path: Path) -> None:
-    fingerprint, mine = fingerprint_of_line(new_key(tmp_path / "id")), ssh_command(ssh.folder, str(tmp_path / "id"))
+    fingerprint = fingerprint_of_line(new_key(tmp_path / "id"))
+    mine = ssh_command(ssh.folder, str(tmp_path / "id"))
     assert "Permission denied (publickey)" in greet(ssh, 3, mine).err
     added = ssh.cli("key", "add", str(tmp_path / "id.pub"), "--name", "desk", "--days", "9", "--node", "1").out
     assert added.startswith(f"desk: {fingerprint} signs in as ada, on every node, until 20")
@@ -171,7 +172,8 @@ def test_keys_are_added_listed_and_removed_through_the_cli(ssh: SshCluster, tmp_
 @pytest.mark.slow
 def test_host_keys_are_rotated_without_disrupting_clients(ssh: SshCluster, tmp_path: Path) -> None:
     """OpenSSH learns new keys only if known_hosts lists all old keys under one host name. Other setups need an edit (S8)."""
-    file, known = ssh.home / "node-3" / "ssh.key", tmp_path / "known_hosts"
+    file = ssh.home / "node-3" / "ssh.key"
+    known = tmp_path / "known_hosts"
     known.write_text(before := "".join(f"cluster {key.public}\n" for key in read_host_keys(file)))
     by_name = f"{ssh_command(tmp_path, str(ssh.folder / 'id'))} -o HostKeyAlias=cluster -o UpdateHostKeys=yes"
 

@@ -166,7 +166,10 @@ def test_opentofu_can_create_update_and_destroy_resources(nodes, receiver, tmp_p
 
     accounts = {"bob": {"kind": "user"}, "eve": {"kind": "user"}, "acme": {"kind": "group"}}
     token = git_credentials.secrets(Home(nodes.home))[0]
-    bearer, key, folder, outsider = {"Authorization": f"Bearer {token}"}, public_line(), tmp_path / "tofu", 4
+    bearer = {"Authorization": f"Bearer {token}"}
+    key = public_line()
+    folder = tmp_path / "tofu"
+    outsider = 4
     assert request(nodes.url(1), "PATCH", "/access", body=accounts, headers=bearer).ok
     folder.mkdir()
     (folder / "main.tf").write_text(CONFIGURATION)
@@ -175,7 +178,8 @@ def test_opentofu_can_create_update_and_destroy_resources(nodes, receiver, tmp_p
     assert "set has_issues to false" in tofu("apply", "-auto-approve", "-target=github_repository.web", code=1, issues=True)
     assert nodes.get(1, "/repos/acme/web", **bearer).status == 404
 
-    first, team = apply(), "acme-platform-team"
+    first = apply()
+    team = "acme-platform-team"
     assert first["acme/web"]["grants"] == {"bob": "read", team: "write"}
     rule = {"push": [team, "ada", "admin"], "force": ["admin"], "statuses": {"ci/build", "old"}, "bypass": ["admin"]}
     assert rule_of(first) == rule | {"terraform": "contexts"}

@@ -92,7 +92,8 @@ def test_real_repository_benchmark_compares_each_column_with_the_same_column_of_
         work.commit()
     small = ("--only", "shallow", "--rounds", "6", "--broker", "direct", "--servers", "one-node", "in-turn")
     seen = bench("real", "--repository", str(work.path), "--before", str(ROOT), *small)
-    row, changes = seen["rows"]["clone --depth 1"], seen["changes"]["clone --depth 1"]
+    row = seen["rows"]["clone --depth 1"]
+    changes = seen["changes"]["clone --depth 1"]
     for column in ("one-node", "in-turn"):
         ratios = list(map(truediv, row[column]["seconds"], row[f"before:{column}"]["seconds"]))
         change = changes[f"before:{column}"]

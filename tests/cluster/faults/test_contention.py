@@ -56,7 +56,8 @@ def test_exactly_one_of_two_concurrent_pushes_to_a_branch_wins(cluster: Cluster,
     clones = [cluster.clone(node, name, tmp_path / f"clone-{node}") for node in (1, 2)]
     clones[0].commit("start")
     clones[0].git("push", "origin", "HEAD:main")
-    tally, barrier = Tally(), Barrier(2)
+    tally = Tally()
+    barrier = Barrier(2)
 
     def push(clone: Work) -> Ran:
         barrier.wait(30)

@@ -224,7 +224,8 @@ def test_tx_show_eventually_reports_the_outcome_of_an_in_doubt_push(cluster: Clu
 @pytest.mark.slow
 def test_peers_commit_a_change_whose_coordinator_died_after_the_votes(cluster: Cluster, work: Work) -> None:
     """A quorum has accepted the change, so the node that settles it must commit it, never abort it (C3)."""
-    name, fault = cluster.create(), "before-decision"
+    name = cluster.create()
+    fault = "before-decision"
     first = work.commit()
     work.git("push", cluster.url(2, name), "HEAD:main")
     cluster.agree(name)
@@ -356,7 +357,8 @@ def test_acknowledged_pushes_survive_a_crash_of_all_nodes(cluster: Cluster, work
     names = [cluster.create(node) for node in NODES]
     expected: dict[str, dict[str, str]] = {name: {} for name in names}
     for number in range(9):
-        name, node = names[number % 3], 1 + (number // 2) % 3
+        name = names[number % 3]
+        node = 1 + (number // 2) % 3
         oid = work.commit(size=200 if number != 4 else 300_000)
         work.git("push", cluster.url(node, name), f"HEAD:refs/heads/b{number}")
         expected[name][f"refs/heads/b{number}"] = oid
@@ -425,7 +427,8 @@ def test_an_acknowledged_push_survives_an_immediate_kill_of_its_node(rabbitmq: C
 
 
 def test_a_lagging_node_catches_up_on_pushes_of_any_size_and_on_deletions(direct: Cluster, work: Work) -> None:
-    name, doomed = direct.create(), direct.create()
+    name = direct.create()
+    doomed = direct.create()
     work.commit()
     work.git("push", direct.url(1, name), "HEAD:main", "HEAD:refs/heads/gone")
     direct.kill(3)

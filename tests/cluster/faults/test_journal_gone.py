@@ -41,12 +41,15 @@ class Pushes:
 
     def __init__(self, cluster: Cluster, work: Work, name: str) -> None:
         self.acknowledged: dict[str, str] = {}
-        self._cluster, self._work, self._name = cluster, work, name
+        self._cluster = cluster
+        self._work = work
+        self._name = name
         self._turn = cycle(NODES)
 
     def push(self, node: int) -> str:
         """Pushes a new branch to ``node`` and returns git's output."""
-        tip, branch = self._work.commit(), f"refs/heads/{len(self.acknowledged)}-{self._work.tip()[:8]}"
+        tip = self._work.commit()
+        branch = f"refs/heads/{len(self.acknowledged)}-{self._work.tip()[:8]}"
         ran = self._work.git("push", self._cluster.url(node, self._name), f"{tip}:{branch}", ok=False)
         if ran.code == 0:
             self.acknowledged[branch] = tip
@@ -55,7 +58,8 @@ class Pushes:
     @contextmanager
     def going_on(self) -> Iterator[None]:
         """While the block runs, a background thread pushes to the nodes in turn. At least one push must be acknowledged."""
-        enough, before = Event(), len(self.acknowledged)
+        enough = Event()
+        before = len(self.acknowledged)
 
         def run() -> None:
             while not enough.wait(0.2):
@@ -81,7 +85,8 @@ def copy_in_use(what: Path, old: Path) -> None:
 
 
 def struck(cluster: Cluster, pushes: Pushes, node: int, place: str, strike: Strike, old: Path, *, kill: bool) -> None:
-    what, before = data(cluster, node) / place, incarnation(cluster, node)
+    what = data(cluster, node) / place
+    before = incarnation(cluster, node)
     shutil.rmtree(old, ignore_errors=True)
     with pushes.going_on():
         copy_in_use(what, old)
@@ -114,7 +119,8 @@ def test_a_node_without_its_journal_stops_voting_and_rejoins_by_itself(work: Wor
     with closing(Cluster(tmp_path / "cluster", "direct")) as cluster:
         cluster.up()
         pushes = Pushes(cluster, work, cluster.create())
-        nodes, places = cycle(NODES), cycle(("", ".journal"))
+        nodes = cycle(NODES)
+        places = cycle(("", ".journal"))
         for kill in (False, True):
             for strike in STRIKES:  # the two folders alternate, so two passes apply each of the three faults to both folders
                 struck(cluster, pushes, next(nodes), next(places), strike, tmp_path / "old", kill=kill)

@@ -33,7 +33,9 @@ class Operator:
     """An operator with a shell on the machine of a local cluster."""
 
     def __init__(self, folder):
-        self.folder, self.home, self.port = folder, folder / FOLDER, free_port_range(6)
+        self.folder = folder
+        self.home = folder / FOLDER
+        self.port = free_port_range(6)
         (folder / ".gitconfig").write_text(GITCONFIG)
         path = f"{Path(sys.executable).parent}{os.pathsep}{os.environ['PATH']}"
         environment = {"PATH": path, "LC_ALL": "C.UTF-8", "HOME": str(folder), "LOGNAME": "ada", "GIT_CONFIG_NOSYSTEM": "1"}

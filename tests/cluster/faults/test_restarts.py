@@ -44,7 +44,8 @@ connections."""
 
 @pytest.mark.parametrize("wanted", [{"nodes": 2}, {"regions": "us:1,eu:1"}], ids=["growth", "regions"])
 def test_rerunning_an_interrupted_up_command_adds_the_missing_nodes(tmp_path, wanted):
-    home, usual = Home(tmp_path / "home"), {"base_port": free_port_range(2), "broker": "direct", "access": "open"}
+    home = Home(tmp_path / "home")
+    usual = {"base_port": free_port_range(2), "broker": "direct", "access": "open"}
 
     def prepare(_):
         down(home, Recorder(), purge=True)
@@ -70,7 +71,8 @@ def test_no_request_fails_during_a_rolling_restart(tmp_path, record_property):
     cluster = Cluster(tmp_path, "direct", base_port=free_port_range(5), settings=settings)
     with closing(cluster), ExitStack() as stack:
         cluster.cli("up", "--nodes", "4", "--broker", "direct", "--base-port", str(cluster.base_port), timeout_s=180)
-        places, load = Home(cluster.home).load().nodes, Load(cluster, cluster.base_port + 4)
+        places = Home(cluster.home).load().nodes
+        load = Load(cluster, cluster.base_port + 4)
         stack.callback(stack.enter_context(balancer(tmp_path, load.port, places)).kill)
         wait(lambda: sockets.connects("127.0.0.1", load.port), 30, "HAProxy listens")
         with ThreadPoolExecutor(len(load.clients)) as pool:
@@ -105,8 +107,11 @@ class Load:
     """Runs clients of every kind through the load balancer. No client retries a failed request."""
 
     def __init__(self, cluster, port):
-        self.port, self.folder = port, cluster.folder
-        self.done, self.failures, self.ended = Counter(), [], Event()
+        self.port = port
+        self.folder = cluster.folder
+        self.done = Counter()
+        self.failures = []
+        self.ended = Event()
         self.clients = (self.small_push, self.large_push, self.ssh_push, self.clone, self.large_file, self.pages, self.rest)
         self._token = git_credentials.secrets(Home(cluster.home))[0]
         self._works = {name: Work.init(self.folder / name) for name in ("small", "large", "ssh")}

@@ -118,8 +118,10 @@ def fill(site: ClosedCluster, tmp_path: Path) -> tuple[Work, dict[str, str]]:
 
 def while_clients_push(site: ClosedCluster, tmp_path: Path, path: Path) -> dict[str, dict[str, str]]:
     """Makes a backup while clients push. Returns each busy repository's refs as of the backed-up version."""
-    stop, pushes = threading.Event(), [0] * CLIENTS
-    copy, waited = Source.copy, list[int]()
+    stop = threading.Event()
+    pushes = [0] * CLIENTS
+    copy = Source.copy
+    waited = list[int]()
 
     def client(number: int) -> None:
         work = Work.init(tmp_path / f"client-{number}")
@@ -159,7 +161,8 @@ def while_clients_push(site: ClosedCluster, tmp_path: Path, path: Path) -> dict[
 def test_a_cluster_that_has_lost_all_disks_is_restored_from_a_backup(
     site: ClosedCluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    path, output = tmp_path / "backups", Recorder()
+    path = tmp_path / "backups"
+    output = Recorder()
     _, tokens = fill(site, tmp_path)
     desk = {"keys": {"desk": {"key": public_line()}}}
     site.do("PATCH", "/access", {"bob": {"keys": {"own": {"key": public_line()}}}, "eve": desk})
@@ -224,7 +227,8 @@ def test_a_cluster_that_has_lost_all_disks_is_restored_from_a_backup(
 def test_later_backups_copy_only_the_missing_packs(
     site: ClosedCluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    path, output = tmp_path / "backups", Recorder(as_json=True)
+    path = tmp_path / "backups"
+    output = Recorder(as_json=True)
     work, tokens = fill(site, tmp_path)
     work.git("push", site.address("acme/r0"), "HEAD:refs/heads/trunk")
     assert site.cluster.cli("backup", "--json", str(path)).json()["packs_copied"] > 2
@@ -259,7 +263,8 @@ def test_later_backups_copy_only_the_missing_packs(
     assert site.status_for(tokens["bob"], "/repos/acme/Web") == 404
 
     # During the backup, the private acme/r0 is recreated as a public repository, and the pack being copied is replaced.
-    copy, struck = Source.copy, []
+    copy = Source.copy
+    struck = []
 
     def disturbed(source: Source, name: RepoId, pack: PackRef, folder: Folder) -> bool:
         if name == "acme/r2" and not struck:

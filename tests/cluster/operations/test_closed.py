@@ -66,7 +66,8 @@ def test_the_folder_of_a_single_node_grants_operator_access(closed: Cluster) -> 
 @pytest.mark.long
 @pytest.mark.slow
 def test_git_discards_a_stored_password_only_if_the_password_is_wrong(closed: Cluster) -> None:
-    store, url = closed.folder / "passwords", closed.url(1, "ada/web")
+    store = closed.folder / "passwords"
+    url = closed.url(1, "ada/web")
     helper = ("-c", "credential.helper=", "-c", f"credential.helper=store --file={store}")
     closed.cli("repo", "create", "ada/web")
     token = re.findall(r"gqt_\S+", closed.cli("user", "add", "bob").said)[0]
@@ -101,7 +102,8 @@ def test_git_discards_a_stored_password_only_if_the_password_is_wrong(closed: Cl
 def test_operator_can_mirror_a_repository_from_an_isolated_node(closed: Cluster) -> None:
     """Mirroring works after the node's cached permissions expire. Plain git fails, as it sends a password only after a 401."""
     closed.cli("repo", "create", "ada/app")
-    work, copy = Work.init(closed.folder / "app"), closed.folder / "app.git"
+    work = Work.init(closed.folder / "app")
+    copy = closed.folder / "app.git"
     work.commit("first")
     password = closed.cli("token", "operator").out.strip()
     address = closed.url(1, "ada/app").replace("://", f"://x:{password}@")

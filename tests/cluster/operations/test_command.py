@@ -179,7 +179,8 @@ def test_the_status_and_doctor_commands_notice_when_a_node_dies_and_returns(rabb
 
 
 def test_status_text_and_json_agree(own_rabbitmq: Cluster) -> None:
-    state, text = own_rabbitmq.status(), own_rabbitmq.cli("status").out
+    state = own_rabbitmq.status()
+    text = own_rabbitmq.cli("status").out
     for node in state["nodes"]:
         assert re.search(rf"{node['id']} +{node['url']} +{node['pid']} +ready", text)
         assert node["health"]["broker"]["name"] == "rabbitmq"

@@ -41,7 +41,8 @@ def machines(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Machin
 def test_nodes_on_separate_machines_replicate_a_push_over_tls(machines: Machines, tmp_path: Path) -> None:
     assert request(machines.urls[0], "POST", "/repos", body={"repo_id": "alice/project"}).status == 201
     machines.stop(2)
-    work, trusted = tmp_path / "work", {"GIT_SSL_CAINFO": str(tmp_path / "cert.pem")}
+    work = tmp_path / "work"
+    trusted = {"GIT_SSL_CAINFO": str(tmp_path / "cert.pem")}
     git("init", "--quiet", str(work), cwd=tmp_path)
     (work / "large").write_bytes(os.urandom(1024**2))
     git("add", "large", cwd=work)
@@ -94,7 +95,8 @@ def test_a_first_node_restored_from_an_old_copy_is_fenced_under_strict_mutual_tl
 
     monkeypatch.setenv("SSL_CERT_FILE", str(tmp_path / "cert.pem"))
     with closing(Machines(tmp_path, "tokens", count=1)) as machines:
-        (founder,), second = machines.folders, tmp_path / "second"
+        (founder,) = machines.folders
+        second = tmp_path / "second"
         machines.start(0)
         wait(machines.ready, 60, "the founder is ready")
         machines.stop(0)

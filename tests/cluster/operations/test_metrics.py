@@ -20,7 +20,8 @@ pytestmark = pytest.mark.cluster
 @pytest.mark.slow
 def test_client_input_never_appears_in_metric_labels(direct: Cluster) -> None:
     """Client-chosen labels would leak names and create unbounded series (W3)."""
-    chance, before = random.Random(1), scraped(direct, 1, lambda now: "repositories" in now)
+    chance = random.Random(1)
+    before = scraped(direct, 1, lambda now: "repositories" in now)
     paths = (
         "/{}",
         "/repos/{}/{}",

@@ -26,7 +26,8 @@ pytestmark = pytest.mark.slow
 def test_the_first_node_can_be_removed_after_other_nodes_are_added(tmp_path, work):
     with closing(Cluster(tmp_path, "direct", base_port=free_port_range(3))) as cluster:
         cluster.cli("up", "--nodes", "1", "--broker", "direct", "--base-port", str(cluster.base_port))
-        name, first = cluster.create(), work.commit()
+        name = cluster.create()
+        first = work.commit()
         work.git("push", cluster.url(1, name), "HEAD:refs/heads/main")
         cluster.cli("up", "--nodes", "3", timeout_s=180)
         cluster.cli("node", "list", "--watch", timeout_s=180)
@@ -50,7 +51,8 @@ def test_an_invited_machine_can_join_over_mutual_tls_and_change_its_address(tmp_
     monkeypatch.setenv("GITQUORUM_ACCESS", "tokens")
     port = free_port_range(3)
     urls = [f"https://127.0.0.1:{port + offset}" for offset in range(3)]
-    first, second = tmp_path / init_machines(tmp_path, urls[:1], "grown", Recorder())["made"][0], tmp_path / "second"
+    first = tmp_path / init_machines(tmp_path, urls[:1], "grown", Recorder())["made"][0]
+    second = tmp_path / "second"
 
     def node(*arguments):
         return main(["-C", str(first), "node", *arguments]), "".join(capsys.readouterr())

@@ -46,7 +46,9 @@ def header_options(headers):
 @pytest.mark.long
 def test_a_partitioned_read_replica_serves_clones_large_files_and_web_pages(regions, tmp_path):
     need("git-lfs")
-    name, work, logo = regions.repository("web"), Work.init(tmp_path / "work"), os.urandom(300_000)
+    name = regions.repository("web")
+    work = Work.init(tmp_path / "work")
+    logo = os.urandom(300_000)
     work.git("lfs", "install", "--local")
     work.git("lfs", "track", "*.psd")
     (work.path / "logo.psd").write_bytes(logo)
@@ -54,7 +56,8 @@ def test_a_partitioned_read_replica_serves_clones_large_files_and_web_pages(regi
     work.git("add", ".")
     tip = work.commit()
     work.git(*header_options(regions.headers), "push", f"{regions.far[0].url}/{name}.git", "main")
-    replica, sha256 = regions.read_replica(name), file_of(logo).sha256
+    replica = regions.read_replica(name)
+    sha256 = file_of(logo).sha256
     assert get(replica.url, f"/repos/{name}/refs").body["refs"][0]["oid"] == tip
     wait((replica.data / ".lfs" / sha256[:2] / sha256).exists, PATIENCE_S, "the read replica has the large file")
     settings.edit(regions.at_home[0].url, name, Output(as_json=True), {"public": True}, None)
@@ -76,7 +79,9 @@ def test_a_read_replica_supports_reads_and_pushes_over_ssh(regions, tmp_path):
     keys = {"ada": {"keys": {"desk": {"key": new_key(tmp_path / "id")}}}}
     assert request(regions.at_home[0].url, "PATCH", "/access", body=keys).ok
     (tmp_path / "known_hosts").write_text(regions.cli("ssh", "known-hosts").out)
-    name, work, ssh = regions.repository("ssh"), Work.init(tmp_path / "work"), {"GIT_SSH_COMMAND": ssh_command(tmp_path)}
+    name = regions.repository("ssh")
+    work = Work.init(tmp_path / "work")
+    ssh = {"GIT_SSH_COMMAND": ssh_command(tmp_path)}
     replica = regions.read_replica(name)
     url = f"ssh://git@127.0.0.1:{replica.port + SSH_ABOVE}/{name}.git"
     tip = work.commit(size=2_000_000)

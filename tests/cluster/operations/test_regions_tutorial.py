@@ -21,7 +21,8 @@ NODES = 5
 
 @pytest.mark.long
 def test_the_regions_tutorial_prints_the_documented_output(tmp_path):
-    base_port, found = free_port_range(NODES), steps((ROOT / "docs/start/two-regions.md").read_text())
+    base_port = free_port_range(NODES)
+    found = steps((ROOT / "docs/start/two-regions.md").read_text())
     assert "gitquorum up --regions us,eu --delay 80ms" in [step.command for step in found]
     (tmp_path / ".gitconfig").write_text(GITCONFIG)
     environment = {

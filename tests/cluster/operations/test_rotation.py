@@ -30,7 +30,9 @@ class Machines:
         self.urls = {number: f"https://127.0.0.1:{port + number - 1}" for number in (1, 2, 3, 4)}
         made = init_machines(folder, list(self.urls.values()), "test", Recorder())["made"]
         self.folders = {number: folder / name for number, name in zip(self.urls, made, strict=True)}
-        self.processes, self._stack, self._capsys = {}, stack, capsys
+        self.processes = {}
+        self._stack = stack
+        self._capsys = capsys
         for number, each in self.folders.items():
             settings = f'hook_targets = ["{target}"]\nssh_port = {port + number + 3}\n'
             (each / "node.toml").write_text(settings + (each / "node.toml").read_text())
@@ -62,10 +64,14 @@ class Machines:
 
 def test_all_keys_are_rotated_after_a_removal_and_no_push_fails(tmp_path, capsys, monkeypatch):
     monkeypatch.setenv("GITQUORUM_ACCESS", "tokens")
-    work, trusted, old_ca, done = tmp_path / "work", tmp_path / "trusted.pem", tmp_path / "old.pem", threading.Event()
+    work = tmp_path / "work"
+    trusted = tmp_path / "trusted.pem"
+    old_ca = tmp_path / "old.pem"
+    done = threading.Event()
 
     def git(*arguments, ca=trusted):
-        command, environment = ["git", "-C", work, *arguments], git_environment(GIT_SSL_CAINFO=str(ca))
+        command = ["git", "-C", work, *arguments]
+        environment = git_environment(GIT_SSL_CAINFO=str(ca))
         return subprocess.run(command, env=environment, capture_output=True, text=True, timeout=60, check=False)
 
     def remote(number):

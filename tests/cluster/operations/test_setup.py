@@ -95,7 +95,8 @@ def join_as_printed(text: str, *machines: ServiceMachine) -> None:
 @pytest.mark.long
 def test_a_machine_is_rescued_renamed_backed_up_restored_and_uninstalled(machines) -> None:
     first, second, *_ = machines
-    metrics_port, backup = urlsplit(first.url).port + 1, first.root / "backup/git"
+    metrics_port = urlsplit(first.url).port + 1
+    backup = first.root / "backup/git"
     for machine in (first, second):  # the second founding is a mistake
         assert machine.run("setup", "--url", machine.url, "--admin", "ada").code == 0
     invitation = first.run("node", "add", "node-2", "--url", second.url).out
@@ -169,7 +170,9 @@ def test_reruns_finish_what_was_interrupted_after_the_node_had_started(machines,
     token = first.run("setup", "--url", first.url, "--admin", "ada", "--json").json["token"]
     assert first.run("whoami", "--json", GITQUORUM_TOKEN=token).json["account"] == "ada"
 
-    invitation, before, now = invite(), second.files(), time.time()
+    invitation = invite()
+    before = second.files()
+    now = time.time()
     with socket.create_server(("127.0.0.2", urlsplit(second.url).port)), monkeypatch.context() as patched:
         patched.setattr(time, "time", lambda: now + 600)
         assert "checks failed: port, clock\n" in second.run("setup", "--join", invitation).err
@@ -225,7 +228,8 @@ def test_a_joining_node_learns_the_broker_and_its_private_ca(machines, killable_
         body = {"configure": "^gitquorum", "write": write, "read": "^gitquorum"}
         killable_broker.api("permissions/own/shared", method="PUT", body=body)
 
-    (first, second, other, _), trusted = machines, ("--broker-ca", str(tmp_path / "cert.pem"))
+    first, second, other, _ = machines
+    trusted = ("--broker-ca", str(tmp_path / "cert.pem"))
     killable_broker.api("users/shared", method="PUT", body={"password": "p@ss,/word", "tags": ""})
     with behind_tls(killable_broker, tmp_path) as port:
         before = first.files()

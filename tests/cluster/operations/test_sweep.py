@@ -38,7 +38,8 @@ def page_of(cluster: Cluster, name: str, commit: str) -> int:
 def test_a_sweep_erases_a_pushed_password_from_every_file(tmp_path: Path, work: Work) -> None:
     with closing(Cluster(tmp_path / "cluster", "direct", settings={"GITQUORUM_REPLACED_PACKS_KEEP_S": "1"})) as cluster:
         cluster.up()
-        name, password = cluster.create(), secrets.token_hex(12)
+        name = cluster.create()
+        password = secrets.token_hex(12)
         good = work.commit("good")
         work.git("push", cluster.url(1, name), "main")
         for number, size in enumerate((10, 3000, 20_000) * 2):  # some packs fit into a journal page, and some do not
@@ -68,7 +69,9 @@ def test_a_rejoining_node_does_not_copy_a_swept_password_into_its_journal(tmp_pa
     """The rejoining node copies the history while its peers still serve the obsolete packs that contain the password."""
     with closing(Cluster(tmp_path / "cluster", "direct")) as cluster:
         cluster.up()
-        name, password, good = cluster.create(), secrets.token_hex(12), work.commit("good")
+        name = cluster.create()
+        password = secrets.token_hex(12)
+        good = work.commit("good")
         work.git("push", cluster.url(1, name), "main")
         (work.path / "secret").write_text(password)
         work.git(*STORED, "add", "secret")

@@ -48,7 +48,9 @@ pytestmark = pytest.mark.cluster
 
 Act = Callable[[Any], object]
 
-ACCESS_REFUSED, PRECONDITION_FAILED, NOT_ALLOWED = 403, 406, 530
+ACCESS_REFUSED = 403
+PRECONDITION_FAILED = 406
+NOT_ALLOWED = 530
 KIND = "prepare"
 FOR_TWO = "*.node%2E2.prepare"
 
@@ -307,7 +309,8 @@ def test_the_broker_refuses_guest_logins_and_ui_logins_by_nodes(broker: Broker) 
 
 async def test_a_node_connects_even_if_the_broker_refuses_passive_declares(broker, monkeypatch):
     """RabbitMQ 4.2.6 and 4.3.0 require the configure permission for passive declares. Active declares cause the same 403."""
-    make_missing, checked = consuming._make_missing, []
+    make_missing = consuming._make_missing
+    checked = []
 
     async def strictly(session, act, what):
         checked.append(what)
@@ -322,7 +325,8 @@ async def test_a_node_connects_even_if_the_broker_refuses_passive_declares(broke
 
 def test_a_node_that_leaks_connections_or_channels_is_limited_without_affecting_peers(broker: Broker) -> None:
     """Uses the otherwise unused ``GHOST`` account, because closed connections briefly count toward an account's limits."""
-    refused, leaks = f"({NOT_ALLOWED})", broker.url(GHOST)
+    refused = f"({NOT_ALLOWED})"
+    leaks = broker.url(GHOST)
     assert in_the_end(lambda: refused_when_opening(leaks, channels=NODE_CHANNELS_MAX), "") == ""
     words = in_the_end(lambda: refused_when_opening(leaks, channels=NODE_CHANNELS_MAX + 1), refused)
     told(broker, "one channel too many", NOT_ALLOWED, words)
@@ -367,7 +371,8 @@ def test_the_live_broker_has_the_limits_defined_in_the_topology(broker: Broker) 
 async def test_deleting_the_inspect_queue_does_not_affect_other_nodes(broker: Broker) -> None:
     """The inspect queue is the only shared resource that a node may delete. A node deletes it to apply a new length."""
     async with amqp_cluster(broker) as cluster:
-        two, three = await cluster.start(TWO), await cluster.start(THREE)
+        two = await cluster.start(TWO)
+        three = await cluster.start(THREE)
         assert await asyncio.to_thread(refusal, broker, ONE, lambda c: c.queue_delete(INSPECT_QUEUE)) == (0, "")
         assert isinstance(await two.ask(THREE, claim("node.2")), Refused)
         assert three.transport.up

@@ -43,7 +43,8 @@ async def test_broker_accepts_every_queue_argument_and_creates_the_declared_queu
 
 
 async def test_the_transport_works_with_quorum_queues(cluster: AmqpCluster) -> None:
-    one, _ = await cluster.start(ONE), await cluster.start(TWO)
+    one = await cluster.start(ONE)
+    _ = await cluster.start(TWO)
     assert isinstance(await one.ask(TWO, prepare(pack_bytes=100_000)), Refused)
     one.post(GHOST, claim())
     await until(lambda: one.lost == [(GHOST, "ghost has no queue at the broker")], PATIENCE_S, 0.02)
@@ -54,21 +55,24 @@ async def test_the_transport_works_with_quorum_queues(cluster: AmqpCluster) -> N
 
 async def test_the_inspect_queue_can_be_read_repeatedly_without_loss(cluster: AmqpCluster) -> None:
     """By default, RabbitMQ 4 would drop a message after 20 deliveries."""
-    one, _ = await cluster.start(ONE), await cluster.start(TWO)
+    one = await cluster.start(ONE)
+    _ = await cluster.start(TWO)
     await one.ask(TWO, claim())
     for _ in range(DELIVERIES_MAX + 5):
         assert len(await seen(cluster.broker, INSPECT_QUEUE, lambda messages: len(messages) >= 2)) == 2
 
 
 async def test_the_inspect_queue_keeps_only_the_latest_messages(cluster: AmqpCluster) -> None:
-    one, _ = await cluster.start(ONE, inspect_length=5), await cluster.start(TWO, inspect_length=5)
+    one = await cluster.start(ONE, inspect_length=5)
+    _ = await cluster.start(TWO, inspect_length=5)
     for number in range(1, 11):
         await one.ask(TWO, claim(round_=number))
     assert len(await seen(cluster.broker, INSPECT_QUEUE, lambda messages: len(messages) == 5)) == 5
 
 
 async def test_malformed_message_is_dead_lettered(cluster: AmqpCluster) -> None:
-    one, two = await cluster.start(ONE), await cluster.start(TWO)
+    one = await cluster.start(ONE)
+    two = await cluster.start(TWO)
     await asyncio.to_thread(publish, cluster.broker, ONE, routing_key(ONE, TWO, "prepare"), b"no envelope")
     await until(lambda: dead_lettered(two) == 1, PATIENCE_S, 0.02)
     assert isinstance(await one.ask(TWO, claim()), Refused)

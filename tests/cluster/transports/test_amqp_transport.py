@@ -38,12 +38,14 @@ async def cluster(broker: Broker) -> AsyncIterator[AmqpCluster]:
 
 async def test_a_prepare_message_can_be_read_from_the_inspect_queue_repeatedly(cluster: AmqpCluster) -> None:
     """The headers describe the message for inspection, and a reply identifies the request that it answers (M6)."""
-    one, _ = await cluster.start(ONE), await cluster.start(TWO)
+    one = await cluster.start(ONE)
+    _ = await cluster.start(TWO)
     await one.ask(TWO, prepare(pack_bytes=100))
     for _ in range(2):
         found = await seen(cluster.broker, INSPECT_QUEUE, lambda messages: len(messages) >= 2)
         (asked,) = (item for item in found if item["properties"]["type"] == "gitquorum.prepare.v1")
-        properties, ((tagged,), sender) = asked["properties"], of(asked)
+        properties = asked["properties"]
+        (tagged,), sender = of(asked)
         assert asked["routing_key"] == "node-1.node%2E2.prepare"
         assert properties["message_id"] == properties["correlation_id"] == tagged["id"]
         assert properties["reply_to"] == "gitquorum.node-1.replies"
@@ -68,7 +70,8 @@ def of(message: dict[str, Any]) -> tuple[list[dict[str, Any]], str]:
 
 async def test_envelope_with_several_messages_has_readable_headers(cluster: AmqpCluster) -> None:
     """The headers count the message kinds, and list the repositories and the answered requests (M6)."""
-    one, _ = await cluster.start(ONE), await cluster.start(TWO)
+    one = await cluster.start(ONE)
+    _ = await cluster.start(TWO)
     others = [replace(claim(), repository=RepoId(f"alice/number-{number}")) for number in range(20)]
     await asyncio.gather(*one.post(TWO, prepare(), claim(), prepare(txn="tx-2"), *others))
     found = await seen(cluster.broker, INSPECT_QUEUE, lambda messages: len(messages) >= 2)
@@ -78,7 +81,8 @@ async def test_envelope_with_several_messages_has_readable_headers(cluster: Amqp
         routing_key(ONE, TWO, REQUESTS),
         routing_key(TWO, ONE, REPLIES),
     ]
-    headers, ids = asked["properties"]["headers"], [tagged["id"] for tagged in of(asked)[0]]
+    headers = asked["properties"]["headers"]
+    ids = [tagged["id"] for tagged in of(asked)[0]]
     assert (headers["prepare"], headers["claim"]) == (2, 21)
     assert headers["repositories"] == [REPO, *(f"alice/number-{number}" for number in range(9))]
     assert asked["properties"]["message_id"] == answered["properties"]["correlation_id"] == ids[0]
@@ -87,7 +91,8 @@ async def test_envelope_with_several_messages_has_readable_headers(cluster: Amqp
 
 
 async def test_malformed_message_is_dead_lettered_and_traffic_continues(cluster: AmqpCluster) -> None:
-    one, two = await cluster.start(ONE), await cluster.start(TWO)
+    one = await cluster.start(ONE)
+    two = await cluster.start(TWO)
     key = routing_key(ONE, TWO, "prepare")
     await asyncio.to_thread(publish, cluster.broker, ONE, key, b"\xff not an envelope")
     await until(lambda: dead_lettered(two) == 1, PATIENCE_S, 0.02)
@@ -108,7 +113,8 @@ async def test_valid_message_published_by_another_broker_user_is_rejected(cluste
 async def test_message_from_an_older_epoch_is_not_dead_lettered(cluster: AmqpCluster) -> None:
     """A correct node may send a message and restart before it arrives (R4)."""
     before, now = (codec(ONE, epoch=JournalEpoch(1, "journal", boot, f"start-{boot}", 5, 5)) for boot in (1, 2))
-    one, two = await cluster.start(ONE, its_codec=now), await cluster.start(TWO)
+    one = await cluster.start(ONE, its_codec=now)
+    two = await cluster.start(TWO)
     assert isinstance(await one.ask(TWO, claim()), Refused)
     late = before.seal(TWO, TaggedMessage("late", claim(round_=2)))
     await asyncio.to_thread(publish, cluster.broker, ONE, routing_key(ONE, TWO, "claim"), late.data)
@@ -132,7 +138,8 @@ async def test_each_node_has_two_connections_with_readable_names(cluster: AmqpCl
 
 
 async def test_a_deleted_queue_is_declared_again(cluster: AmqpCluster) -> None:
-    one, two = await cluster.start(ONE), await cluster.start(TWO)
+    one = await cluster.start(ONE)
+    two = await cluster.start(TWO)
     before = consumer(two).reconnects
     await asyncio.to_thread(cluster.broker.api, f"queues/{VHOST}/{inbox(TWO)}", method="DELETE")
     await until(lambda: consumer(two).reconnects > before and two.transport.up, PATIENCE_S, 0.02)
@@ -167,7 +174,8 @@ async def test_nodes_declare_the_full_topology_when_they_share_a_user(cluster: A
 
 async def test_nodes_work_when_the_dead_letter_queue_is_missing(cluster: AmqpCluster) -> None:
     await asyncio.to_thread(cluster.broker.api, f"queues/{VHOST}/{DEAD_QUEUE}", method="DELETE")
-    one, two = await cluster.start(ONE), await cluster.start(TWO)
+    one = await cluster.start(ONE)
+    two = await cluster.start(TWO)
     await asyncio.to_thread(publish, cluster.broker, ONE, routing_key(ONE, TWO, "prepare"), b"no envelope")
     await until(lambda: dead_lettered(two) == 1, PATIENCE_S, 0.02)
     assert isinstance(await one.ask(TWO, claim()), Refused)
@@ -186,7 +194,8 @@ async def test_the_inspect_queue_is_resized_when_its_length_setting_changes(clus
 
 
 async def test_the_inspect_queue_keeps_only_the_latest_messages(cluster: AmqpCluster) -> None:
-    one, _ = await cluster.start(ONE, inspect_length=5), await cluster.start(TWO, inspect_length=5)
+    one = await cluster.start(ONE, inspect_length=5)
+    _ = await cluster.start(TWO, inspect_length=5)
     for number in range(1, 21):
         await one.ask(TWO, claim(round_=number))
 
@@ -221,7 +230,8 @@ LOOK = {"count": 10, "ackmode": "ack_requeue_true", "encoding": "auto"}
 
 
 async def test_lost_connection_is_reopened_and_messages_flow_again(cluster: AmqpCluster) -> None:
-    one, two = await cluster.start(ONE), await cluster.start(TWO)
+    one = await cluster.start(ONE)
+    two = await cluster.start(TWO)
     for link in (consumer(two), publisher(two), consumer(one), publisher(one)):
         before = link.reconnects
         link.session.lose("a test")
@@ -232,7 +242,8 @@ async def test_lost_connection_is_reopened_and_messages_flow_again(cluster: Amqp
 async def test_exception_in_a_callback_does_not_close_the_connection(
     cluster: AmqpCluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    one, two = await cluster.start(ONE), await cluster.start(TWO)
+    one = await cluster.start(ONE)
+    two = await cluster.start(TWO)
 
     def broken(self: Codec, data: bytes) -> None:
         raise RuntimeError("a bug")
@@ -247,7 +258,8 @@ async def test_exception_in_a_callback_does_not_close_the_connection(
 
 
 async def test_a_blocked_publisher_fails_fast_and_says_why(cluster: AmqpCluster) -> None:
-    one, _ = await cluster.start(ONE), await cluster.start(TWO)
+    one = await cluster.start(ONE)
+    _ = await cluster.start(TWO)
     publisher(one)._set_state(blocked="blocked by the broker: low on memory")
     with pytest.raises(PeerUnreachable, match="low on memory"):
         one.post(TWO, claim())
@@ -259,7 +271,8 @@ async def test_a_blocked_publisher_fails_fast_and_says_why(cluster: AmqpCluster)
 
 async def test_publisher_stops_when_the_broker_does_not_read(cluster: AmqpCluster, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("broker.publisher.UNSENT_BYTES_MAX", 1024 * 1024)
-    one, _ = await cluster.start(ONE), await cluster.start(TWO)
+    one = await cluster.start(ONE)
+    _ = await cluster.start(TWO)
     replies = []
     with pytest.raises(PeerUnreachable, match="the broker reads too slowly"):  # noqa: PT012
         while len(replies) < 100:  # without an await, the event loop cannot write anything

@@ -31,9 +31,11 @@ SAMPLES: dict[Any, Any] = {BY_MESSAGE[type(message)]: message for message in EVE
 
 def checked(messages: list[dict[str, Any]]) -> Counter[str]:
     """Validates the messages against the document, and counts them by the last word of their routing keys."""
-    page, found = document(), Counter[str]()
+    page = document()
+    found = Counter[str]()
     for each in messages:
-        properties, word = each["properties"], each["routing_key"].split(".")[-1]
+        properties = each["properties"]
+        word = each["routing_key"].split(".")[-1]
         described = page["components"]["messages"][word]
         payload = json.loads(each["payload"])
         validator(word, "payload").validate(payload)
@@ -73,7 +75,8 @@ async def test_every_message_kind_matches_the_document_through_a_real_broker(clu
 
 
 async def test_dead_lettering_adds_headers_and_keeps_the_original_ones(cluster: AmqpCluster) -> None:
-    one, _ = await cluster.start(ONE, its_codec=codec(ONE, "another cluster")), await cluster.start(TWO)
+    one = await cluster.start(ONE, its_codec=codec(ONE, "another cluster"))
+    _ = await cluster.start(TWO)
     one.post(TWO, claim())
     (tagged,) = await seen(cluster.broker, DEAD_QUEUE, bool)
     headers = tagged["properties"]["headers"]

@@ -62,14 +62,16 @@ async def drained(peers: HttpPeers, message: Download = DOWNLOAD, stall_s: float
 
 async def test_a_vote_reaches_a_peer_that_accepts_no_connections(cluster: DirectCluster) -> None:
     """The vote is sent in the HTTP response, so the voter does not need to open a connection."""
-    one, two = await cluster.start(ONE, listens=False), await cluster.start(TWO)
+    one = await cluster.start(ONE, listens=False)
+    two = await cluster.start(TWO)
     for number in range(1, 4):
         assert await one.ask(TWO, claim(round_=number)) == refused(number)
     assert not two.lost
 
 
 async def test_an_http_response_can_carry_protocol_requests(cluster: DirectCluster) -> None:
-    one, two = await cluster.start(ONE, listens=False), await cluster.start(TWO, lambda sender, message: None)
+    one = await cluster.start(ONE, listens=False)
+    two = await cluster.start(TWO, lambda sender, message: None)
     one.post(TWO, claim())
     await until(lambda: two.requests, PATIENCE_S, 0.02)
     two.post(ONE, prepare("node.2", pack_bytes=1000), claim("node.2"))
@@ -79,7 +81,8 @@ async def test_an_http_response_can_carry_protocol_requests(cluster: DirectClust
 
 async def test_a_late_vote_is_sent_in_its_own_request(cluster: DirectCluster) -> None:
     """The response was sent before the vote was ready."""
-    one, two = await cluster.start(ONE), await cluster.start(TWO, lambda sender, message: None)
+    one = await cluster.start(ONE)
+    two = await cluster.start(TWO, lambda sender, message: None)
     with patch("broker.direct.HOLD_S", 0.1):
         (reply,) = one.post(TWO, claim())
         await until(lambda: not cluster.transports[0]._sending, PATIENCE_S, 0.02)
@@ -91,7 +94,8 @@ async def test_a_late_vote_is_sent_in_its_own_request(cluster: DirectCluster) ->
 
 async def test_unanswered_messages_do_not_block_heartbeats(cluster: DirectCluster, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setitem(CONNECTIONS, "quick", HELD_MAX + 1)
-    one, two = await cluster.start(ONE), await cluster.start(TWO, lambda sender, message: None)
+    one = await cluster.start(ONE)
+    two = await cluster.start(TWO, lambda sender, message: None)
     for number in range(1, 51):
         one.post(TWO, claim(round_=number))
         await asyncio.sleep(0)
@@ -201,7 +205,8 @@ async def test_a_node_that_has_no_direct_transport_refuses_protocol_messages_ove
 
 async def test_bad_envelopes_are_refused_and_counted(cluster: DirectCluster) -> None:
     two = await cluster.start(TWO)
-    server, receiver = cluster.servers[TWO], cluster.received(TWO)
+    server = cluster.servers[TWO]
+    receiver = cluster.received(TWO)
     good = sealed(claim())
     for kind, body, status in (
         ("ping", b"[" * 200_000, 413),

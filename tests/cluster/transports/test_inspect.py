@@ -37,7 +37,8 @@ def test_a_prepare_stays_in_the_queue_after_it_is_read(own_rabbitmq: Cluster, ma
 
     prepares = wait(of_both, 60, "the push's prepares are in the inspect queue")
     assert {each["routing_key"] for each in prepares} == {"node-1.node-2.prepare", "node-1.node-3.prepare"}
-    properties, (tagged,) = prepares[0]["properties"], json.loads(prepares[0]["payload"])["letters"]
+    properties = prepares[0]["properties"]
+    (tagged,) = json.loads(prepares[0]["payload"])["letters"]
     assert prepares[0]["exchange"] == "gitquorum"
     assert prepares[0]["payload_encoding"] == "string"
     assert properties["content_type"] == "application/json"

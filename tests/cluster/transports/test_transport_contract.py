@@ -39,14 +39,16 @@ def silent(sender: NodeId, message: TransportRequest) -> None:
 
 
 async def test_a_request_reaches_the_peer_and_its_reply_comes_back(cluster: Any) -> None:
-    one, two = await cluster.start(ONE), await cluster.start(TWO, lambda sender, message: refused(42))
+    one = await cluster.start(ONE)
+    two = await cluster.start(TWO, lambda sender, message: refused(42))
     message = prepare("node-1", pack_bytes=1000)
     assert await one.ask(TWO, message) == refused(42)
     assert two.requests == [(ONE, message)]
 
 
 async def test_concurrent_requests_each_receive_their_own_reply(cluster: Any) -> None:
-    one, two = await cluster.start(ONE), await cluster.start(TWO)
+    one = await cluster.start(ONE)
+    two = await cluster.start(TWO)
     there = [one.ask(TWO, claim("node-1", number)) for number in range(1, 151)]
     back = [two.ask(ONE, claim("node.2", number)) for number in range(1, 151)]
     answers = await asyncio.gather(*there, *back)
@@ -55,7 +57,8 @@ async def test_concurrent_requests_each_receive_their_own_reply(cluster: Any) ->
 
 
 async def test_messages_posted_together_arrive_in_batches_of_up_to_64(cluster: Any) -> None:
-    one, two = await cluster.start(ONE), await cluster.start(TWO)
+    one = await cluster.start(ONE)
+    two = await cluster.start(TWO)
     async with asyncio.timeout(PATIENCE_S):
         answers = await asyncio.gather(*one.post(TWO, *(claim(round_=number) for number in range(1, 101))))
     assert [answer.promised.round for answer in answers] == list(range(1, 101))
@@ -81,7 +84,8 @@ async def test_messages_can_be_sent_only_to_members(cluster: Any) -> None:
 async def test_forged_messages_are_dropped_and_counted(cluster: Any) -> None:
     forger = codec(ONE)
     forger._signer = keyrings("node-1")[ONE]
-    one, two = await cluster.start(ONE, its_codec=forger), await cluster.start(TWO)
+    one = await cluster.start(ONE, its_codec=forger)
+    two = await cluster.start(TWO)
     one.post(TWO, claim(), claim())
     await until(lambda: cluster.received(TWO).refused, PATIENCE_S, 0.02)
     assert cluster.received(TWO).refused == {"bad signature": 1}
@@ -89,7 +93,8 @@ async def test_forged_messages_are_dropped_and_counted(cluster: Any) -> None:
 
 
 async def test_messages_from_another_cluster_are_refused(cluster: Any) -> None:
-    one, two = await cluster.start(ONE, its_codec=codec(ONE, "other")), await cluster.start(TWO)
+    one = await cluster.start(ONE, its_codec=codec(ONE, "other"))
+    two = await cluster.start(TWO)
     one.post(TWO, claim())
     await until(lambda: cluster.received(TWO).refused, PATIENCE_S, 0.02)
     assert cluster.received(TWO).refused == {"wrong cluster": 1}
@@ -98,7 +103,8 @@ async def test_messages_from_another_cluster_are_refused(cluster: Any) -> None:
 
 async def test_a_forged_reply_is_never_delivered(cluster: Any) -> None:
     liar = codec(TWO)
-    one, _ = await cluster.start(ONE), await cluster.start(TWO, its_codec=liar)
+    one = await cluster.start(ONE)
+    _ = await cluster.start(TWO, its_codec=liar)
     assert isinstance(await one.ask(TWO, claim()), Refused)
     liar._signer = type("Wrong", (), {"node": TWO, "sign": RINGS[THREE].sign, "verify": RINGS[TWO].verify})()
     (reply,) = one.post(TWO, claim())
@@ -109,7 +115,8 @@ async def test_a_forged_reply_is_never_delivered(cluster: Any) -> None:
 
 
 async def test_a_message_can_carry_a_megabyte_of_inline_packs(cluster: Any) -> None:
-    one, two = await cluster.start(ONE), await cluster.start(TWO)
+    one = await cluster.start(ONE)
+    two = await cluster.start(TWO)
     message = prepare(pack_bytes=1024 * 1024)
     async with asyncio.timeout(PATIENCE_S):
         await asyncio.gather(*one.post(TWO, claim(), message, claim()))
@@ -118,7 +125,8 @@ async def test_a_message_can_carry_a_megabyte_of_inline_packs(cluster: Any) -> N
 
 
 async def test_an_oversized_message_is_dropped_and_the_rest_of_its_batch_is_sent(cluster: Any) -> None:
-    one, two = await cluster.start(ONE), await cluster.start(TWO)
+    one = await cluster.start(ONE)
+    two = await cluster.start(TWO)
     before, too_large, after = one.post(TWO, claim(), prepare(pack_bytes=12 * 1024 * 1024), claim())
     async with asyncio.timeout(PATIENCE_S):
         await asyncio.gather(before, after)
@@ -127,7 +135,8 @@ async def test_an_oversized_message_is_dropped_and_the_rest_of_its_batch_is_sent
 
 
 async def test_a_message_that_is_sent_twice_is_answered_twice(cluster: Any) -> None:
-    one, two = await cluster.start(ONE), await cluster.start(TWO)
+    one = await cluster.start(ONE)
+    two = await cluster.start(TWO)
     message = claim(round_=6)
     assert await one.ask(TWO, message) == await one.ask(TWO, message) == refused(6)
     assert two.requests == [(ONE, message)] * 2
@@ -138,7 +147,8 @@ async def test_an_unanswered_request_does_not_block_others(cluster: Any) -> None
         assert isinstance(message, Claim)
         return None if message.ballot.round % 2 else refused(message.ballot.round)
 
-    one, _ = await cluster.start(ONE), await cluster.start(TWO, handler)
+    one = await cluster.start(ONE)
+    _ = await cluster.start(TWO, handler)
     for number in range(1, 101):
         one.post(TWO, claim(round_=2 * number - 1))
         assert await one.ask(TWO, claim(round_=2 * number)) == refused(2 * number)
@@ -147,7 +157,8 @@ async def test_an_unanswered_request_does_not_block_others(cluster: Any) -> None
 
 async def test_messages_posted_before_stop_are_still_sent(cluster: Any) -> None:
     """A node's last votes must not be lost when it shuts down."""
-    one, two = await cluster.start(ONE), await cluster.start(TWO, silent)
+    one = await cluster.start(ONE)
+    two = await cluster.start(TWO, silent)
     ignore_stalls()  # A stall must not use up the half second for which a stopping transport still sends.
     one.post(TWO, claim())
     await one.transport.stop()
@@ -155,7 +166,8 @@ async def test_messages_posted_before_stop_are_still_sent(cluster: Any) -> None:
 
 
 async def test_a_stopped_transport_neither_sends_nor_delivers_messages(cluster: Any) -> None:
-    one, two = await cluster.start(ONE), await cluster.start(TWO)
+    one = await cluster.start(ONE)
+    two = await cluster.start(TWO)
     await one.ask(TWO, claim())
     assert one.transport.up
     await one.transport.stop()
@@ -168,7 +180,8 @@ async def test_a_stopped_transport_neither_sends_nor_delivers_messages(cluster: 
 
 
 async def test_a_restarted_peer_is_reached_again(cluster: Any) -> None:
-    one, two = await cluster.start(ONE), await cluster.start(TWO)
+    one = await cluster.start(ONE)
+    two = await cluster.start(TWO)
     await one.ask(TWO, claim())
     if cluster.name == "rabbitmq":
         await two.transport.stop()

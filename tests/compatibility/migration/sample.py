@@ -17,7 +17,9 @@ from tests.support.cluster.harness import Cluster, Work, free_port_range, run
 from tests.support.waiting import wait
 
 ARCHIVE = Path(__file__).with_name("format-4.tar.xz")
-BUSY, DOUBT, AGAIN = "Alice/Busy", "alice/doubt", "alice/again"
+BUSY = "Alice/Busy"
+DOUBT = "alice/doubt"
+AGAIN = "alice/again"
 JOURNAL = ".journal/journal.sqlite"
 VOTERS = VoterSet.of(["node-1"])
 

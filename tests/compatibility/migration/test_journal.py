@@ -97,7 +97,8 @@ async def test_a_node_that_was_killed_during_shutdown_keeps_its_journal(data, tm
 )
 async def test_a_damaged_repository_stays_damaged_until_it_is_repaired(data, tmp_path, damage):
     async with opened(unpack(tmp_path / "peer")) as peer:
-        (entry,), value = await peer.history("alice/busy", 1, 1), await replayed(peer, "alice/busy")
+        (entry,) = await peer.history("alice/busy", 1, 1)
+        value = await replayed(peer, "alice/busy")
     edit(data, damage)
     async with opened(data) as journal:
         assert (await journal.load("alice/again", VOTERS)).register.exists

@@ -100,7 +100,8 @@ async def test_drills_require_the_drill_token_even_with_open_access(tmp_path):
 
 async def test_only_cluster_admins_see_the_path_of_a_repository(tmp_path):
     async with site(tmp_path) as running:
-        owner, admin = await running.account("ada"), await running.account("bob", admin=True)
+        owner = await running.account("ada")
+        admin = await running.account("bob", admin=True)
         await running.create("ada/Web")
         for caller, path in ((owner, ""), (admin, "/nowhere/ada/Web.git")):
             shown = await ask(caller.app, "GET", "/repos/ada/Web", headers={"Authorization": f"Bearer {caller.token}"})

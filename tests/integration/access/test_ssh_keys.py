@@ -81,7 +81,8 @@ def test_a_key_belongs_to_one_holder_at_a_time() -> None:
 
 def test_a_key_listed_in_two_records_is_rejected() -> None:
     """The key's holder would be ambiguous (S3)."""
-    world, by = access({"ada": user("ada", **DESK), "bob": user("bob", **DESK)}), Credential(key=fingerprint_of_line(KEY))
+    world = access({"ada": user("ada", **DESK), "bob": user("bob", **DESK)})
+    by = Credential(key=fingerprint_of_line(KEY))
     for name in ("ada/web", "bob/web"):
         assert decide(world, by, NOW, Right.FETCH, RepoId(name)).answer is Ruling.UNIDENTIFIED
 

@@ -49,7 +49,9 @@ class _Borrowed:
     """Connects a kept worker to the running event loop. Has the part of asyncio's ``Process`` that ``Workers`` uses."""
 
     def __init__(self, process, line, streams):
-        self.process, self.line, self.pid = process, line, process.pid
+        self.process = process
+        self.line = line
+        self.pid = process.pid
         self.stdout, self.stdin = streams
 
     @property

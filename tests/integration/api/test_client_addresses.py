@@ -15,7 +15,9 @@ from tests.support.in_process.forwarding import forwarding_site
 from tests.support.in_process.front_end import Client, serving
 from tests.support.in_process.ssh_listener import ssh_site, started, wait_for
 
-PROXY, STRANGER, CLIENT = "127.0.0.1", "127.0.0.2", "192.0.2.7"
+PROXY = "127.0.0.1"
+STRANGER = "127.0.0.2"
+CLIENT = "192.0.2.7"
 HEADER = b"PROXY TCP4 192.0.2.7 127.0.0.1 1 2\r\n"
 ASK = b"GET /livez HTTP/1.1\r\nHost: a\r\nX-Forwarded-For: 198.51.100.1\r\nConnection: close\r\n\r\n"
 
@@ -73,7 +75,8 @@ async def test_failed_sign_ins_reads_and_limits_use_the_clients_address(tmp_path
     async with forwarding_site(tmp_path, **settings) as site, aiohttp.ClientSession() as session:
         ada = await site.account("ada")
         await site.create("ada/web")
-        url, refs = site.url((await site.places("ada/web"))[0]), "/ada/web.git/info/refs?service=git-upload-pack"
+        url = site.url((await site.places("ada/web"))[0])
+        refs = "/ada/web.git/info/refs?service=git-upload-pack"
         with capture_logs() as lines:
             assert await status(refs, Authorization=f"Bearer {ada.token}") == 200
             assert await status(refs) == 401

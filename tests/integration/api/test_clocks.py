@@ -31,7 +31,8 @@ def uncached_time(monkeypatch):
 
 async def test_every_front_end_answers_503_to_an_expiring_credential_and_serves_the_others(tmp_path):
     async with ssh_site(tmp_path) as here:
-        made, clock = here.site, here.site.cluster[A].runtime.env.clock
+        made = here.site
+        clock = here.site.cluster[A].runtime.env.clock
         browser = await made.account("ada")
         expiring = await made.service.edits.create_token(OPERATOR, TokenRequest("ada", "ci", None, 365, False))
         await here.add_key("ada", "year", ends=str(expiring.token.ends))

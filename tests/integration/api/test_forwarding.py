@@ -277,7 +277,8 @@ async def test_a_lagging_voter_catches_up_before_it_advertises_refs_for_a_push(s
     network = site.cluster.network
     network.down.add(behind)
     assert meaning((await push(site, push_body("missed"), node=first)).body)[0] is Fate.ACKNOWLEDGED
-    usual, slow = network.rule, []
+    usual = network.rule
+    slow = []
 
     def rule(sender, to, message):
         if sender == behind and isinstance(message, History):
@@ -355,8 +356,10 @@ async def test_a_degraded_voter_declines_offers_and_serves_its_own_clients_if_al
 
 
 async def test_a_node_that_builds_its_index_lets_another_node_check_the_rights(site, monkeypatch):
-    node, eve = site.voters[0], await site.account("eve")
-    rights, follower = site.cluster[node].service.access, site.cluster[node].service.access._follower
+    node = site.voters[0]
+    eve = await site.account("eve")
+    rights = site.cluster[node].service.access
+    follower = site.cluster[node].service.access._follower
     monkeypatch.setattr(follower, "_building", building := asyncio.Future())
     with monkeypatch.context() as patch:
         for method in ("resolve", "decide"):
@@ -373,7 +376,8 @@ async def test_a_node_that_builds_its_index_lets_another_node_check_the_rights(s
 
 async def check_signatures(site):
     """A signature is valid for only one request to one node."""
-    routing, (voter, other, _) = site.cluster[site.outsider].service.routing, site.voters
+    routing = site.cluster[site.outsider].service.routing
+    voter, other, _ = site.voters
     context = '{"method": "GET", "scheme": "http", "host": null, "address": "127.0.0.1"}'
 
     async def status(node, signature, path=f"/repos/{WEB}", token=None):
@@ -403,7 +407,8 @@ async def test_access_rules_also_apply_to_forwarded_requests(site):
 
     users = {name: {"kind": "user", "admin": name == "root"} for name in ("bob", "eve", "gone", "root")}
     await site.edit({**users, "acme": {"members": {"bob": "write"}}})
-    box, sign = site.cluster[site.outsider], site.cluster.signers[site.outsider].sign
+    box = site.cluster[site.outsider]
+    sign = site.cluster.signers[site.outsider].sign
     secrets = {
         "nobody": "",
         "reader": await token(WEB, "read"),
@@ -452,7 +457,8 @@ async def test_access_rules_also_apply_to_forwarded_requests(site):
 @pytest.mark.slow
 async def test_pre_receive_gets_the_options_of_a_forwarded_push_exactly_as_the_hook_of_git_does(tmp_path):
     need("ssh")
-    seen, plain = tmp_path / "seen", tmp_path / "plain.git"
+    seen = tmp_path / "seen"
+    plain = tmp_path / "plain.git"
     git("init", "--bare", str(plain), cwd=tmp_path)
     git("config", "receive.advertisePushOptions", "true", cwd=plain)
     (hook := plain / "hooks" / "pre-receive").write_text(f"#!/bin/sh\nenv | grep -a ^GIT_PUSH_OPTION | sort >{seen}\n")
@@ -481,13 +487,15 @@ async def test_pre_receive_gets_the_options_of_a_forwarded_push_exactly_as_the_h
 @pytest.mark.slow
 async def test_git_requests_over_http_and_ssh_are_forwarded(site):
     need("ssh")
-    work, first = site.folder / "work", site.voters[0]
+    work = site.folder / "work"
+    first = site.voters[0]
 
     def run(*arguments, cwd=work, ok=True):
         return asyncio.to_thread(git, *arguments, cwd=cwd, ok=ok, GIT_SSH_COMMAND=ssh_command(site.folder))
 
     async with ssh_port(site) as base:
-        ssh, http = f"{base}/{WEB}.git", f"{site.url(site.outsider)}/{WEB}.git".replace("//", f"//ada:{site.ada.token}@")
+        ssh = f"{base}/{WEB}.git"
+        http = f"{site.url(site.outsider)}/{WEB}.git".replace("//", f"//ada:{site.ada.token}@")
         await run("clone", ssh, str(work), cwd=site.folder)
         for number, url in enumerate((http, ssh)):
             (work / "README.md").write_bytes(content := os.urandom(1_500_000))
@@ -519,7 +527,8 @@ async def test_git_requests_over_http_and_ssh_are_forwarded(site):
 @pytest.mark.slow
 async def test_a_full_voter_forwards_ssh_commands_or_runs_them_if_all_others_refuse(site):
     need("ssh")
-    work, (full, second, third) = site.folder / "work", site.voters
+    work = site.folder / "work"
+    full, second, third = site.voters
 
     def run(*arguments, cwd=work):
         return asyncio.to_thread(git, *arguments, cwd=cwd, GIT_SSH_COMMAND=ssh_command(site.folder))

@@ -13,7 +13,8 @@ from tests.support.in_process.ssh_listener import ssh_site
 from tests.support.values.git import pack_of
 from tests.support.values.ssh import need
 
-WEB, FILE = "ada/web", "a" * 64
+WEB = "ada/web"
+FILE = "a" * 64
 PAGES = "", "/files/main/a", "/raw/main/a", "/log", "/commit/main", "/commit/main.patch", "/refs", "/archive/main.zip"
 GITHUB = "branches", "tags", "commits", "contents/a", "git/refs", "git/trees/main", "tarball/main", "compare/main...main"
 CONTENT = (

@@ -101,7 +101,8 @@ async def test_the_cli_can_rename_delete_and_undelete_a_repository(tmp_path, cap
 
 async def test_the_web_ui_asks_for_the_token_to_rename_delete_or_undelete(tmp_path):
     async with site(tmp_path, trash_days=7) as here:
-        ada, eve = await here.account("ada"), await here.account("eve")
+        ada = await here.account("ada")
+        eve = await here.account("eve")
         await here.create("ada/web")
         await here.create("ada/taken")
 
@@ -136,7 +137,8 @@ async def test_the_github_api_shows_current_names(tmp_path):
 
         first = await call("POST", "/orgs/acme/repos", {"name": "web"})
         committed(await Client(here.cluster).rename("acme/web", "acme/site"))
-        renamed, second = await call("GET", "/repos/acme/web"), await call("POST", "/orgs/acme/repos", {"name": "web"})
+        renamed = await call("GET", "/repos/acme/web")
+        second = await call("POST", "/orgs/acme/repos", {"name": "web"})
         assert (renamed["full_name"], second["full_name"]) == ("acme/site", "acme/web")
         assert first["id"] == renamed["id"] != second["id"]
         assert [each["name"] for each in await call("GET", "/orgs/acme/repos")] == ["site", "web"]
@@ -146,7 +148,8 @@ async def test_the_github_api_shows_current_names(tmp_path):
 async def test_ssh_urls_resolve_correctly_after_a_rename(tmp_path):
     need("ssh")
     async with ssh_site(tmp_path, trash_days=7) as here:
-        client, renamed = Client(here.site.cluster), here.url.replace("/web", "/site")
+        client = Client(here.site.cluster)
+        renamed = here.url.replace("/web", "/site")
         committed(await client.rename("ada/web", "ada/site"))
         await here.git("clone", here.url, "clone")
         committed(await client.create("ada/web"))

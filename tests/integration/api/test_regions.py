@@ -124,7 +124,8 @@ async def test_a_new_cluster_can_be_restored_from_read_replicas_if_the_home_regi
 @pytest.mark.slow
 async def test_a_cluster_recovers_the_repositories_of_a_lost_remote_region(tmp_path, capsys):
     async with two_regions(tmp_path, access="open") as site:
-        shell, site.auth = Terminal(site.url(A), "none", tmp_path, capsys), {}
+        shell = Terminal(site.url(A), "none", tmp_path, capsys)
+        site.auth = {}
         await shell.run(f"repo create {WEB} --home eu")
         assert "no region 'asia'" in (await shell.run("repo create acme/other --home asia", code=2)).err
         tip = await site.commit(WEB, {"README.md": "hello\n"})

@@ -124,7 +124,8 @@ async def test_a_push_counts_as_failed_if_the_pre_receive_hook_cannot_run(tmp_pa
     """Otherwise a broken hook would refuse every push, and no alert would fire."""
     async with git_node(tmp_path, pre_receive=tmp_path / "removed") as node:
         await node.make("alice/project")
-        front, things = in_front_of(node), history(1)
+        front = in_front_of(node)
+        things = history(1)
         answer = await front.push(push_body([(ZERO_OID, things[-1].oid, "refs/heads/main")], pack_of(*things), CAPABILITIES))
         assert b"ng refs/heads/main this node cannot run its pre-receive hook" in answer.body
         assert front.told == [("push", "failed")]
@@ -202,7 +203,8 @@ async def test_an_internal_error_counts_as_a_failure(front: Front) -> None:
 
 async def test_the_initial_401_response_to_git_is_not_counted(tmp_path: Path) -> None:
     async with git_node(tmp_path, access="tokens") as node:
-        front, path = in_front_of(node), "/alice/project.git/info/refs?service=git-receive-pack"
+        front = in_front_of(node)
+        path = "/alice/project.git/info/refs?service=git-receive-pack"
         assert ((await ask(front.app, "GET", path)).status, front.told) == (401, [])
         with capture_logs() as lines:
             await ask(front.app, "GET", path, headers={"Authorization": "Bearer gqt_wrong"})
@@ -253,7 +255,9 @@ async def test_refusals_are_rate_limited_in_the_log_without_hiding_failures(fron
 
 
 async def test_requests_rejected_by_the_http_server_are_counted(front: Front) -> None:
-    listener, stop, started = listen("127.0.0.1", 0), asyncio.Event(), asyncio.Event()
+    listener = listen("127.0.0.1", 0)
+    stop = asyncio.Event()
+    started = asyncio.Event()
     connections = Connections(Limits(connections_max=1, crowded_patience_s=30), front.request_log)
     serving = asyncio.create_task(
         serve(front.app, front.node.config, connections=connections, sockets=[listener], stop=stop, on_started=started.set)

@@ -17,8 +17,12 @@ from tests.support.waiting import until
 
 class Operator:
     def __init__(self, cluster, folder, capsys):
-        self.cluster, self.folder, self.backups = cluster, folder, folder / "my backups"
-        self._capsys, self._serving, self._root = capsys, AsyncExitStack(), None
+        self.cluster = cluster
+        self.folder = folder
+        self.backups = folder / "my backups"
+        self._capsys = capsys
+        self._serving = AsyncExitStack()
+        self._root = None
 
     async def serve(self):
         """Serves the running node. Every start signs in with the same token, which a cold copy therefore has."""
@@ -51,7 +55,8 @@ class Operator:
     async def roll_back(self):
         """Also rolls the clients' repositories back, so that their next pushes do not contain the lost commits."""
         async with self._stopped() as (box, disk):
-            box.journal, box.stamp.stamp = self._journal.copy(), None
+            box.journal = self._journal.copy()
+            box.stamp.stamp = None
             for name, path in (("disk", disk), ("clients", self.folder / "clients")):
                 shutil.rmtree(path)
                 shutil.copytree(self.folder / "cold" / name, path)
@@ -72,7 +77,8 @@ class Operator:
         return next((each["oid"] for each in answer.body["refs"] if each["name"] == "refs/heads/main"), None)
 
     async def large_file(self, method, name, content):
-        path, token = f"/{name}.git/info/lfs/objects/{sha256(content).hexdigest()}", f"Bearer {self.shell.token}"
+        path = f"/{name}.git/info/lfs/objects/{sha256(content).hexdigest()}"
+        token = f"Bearer {self.shell.token}"
         answer = await ask(self.site.apps[A], method, path, content if method == "PUT" else b"", {"Authorization": token})
         assert answer.status == 200, answer
         return answer.body

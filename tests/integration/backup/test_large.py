@@ -48,7 +48,9 @@ def test_a_partial_restore_blocks_clones_and_can_be_resumed(node, monkeypatch, t
     push_file(node, "later", b"later")
     backup(node.url, node.backup, None, Recorder())
     node.do("DELETE", f"/repos/{BIG}")
-    written, sizes, stops = pieces.written, [], [1, 3]
+    written = pieces.written
+    sizes = []
+    stops = [1, 3]
 
     def interrupted(url, name, refs, pack, *others, **options):
         if stops and len(sizes) == stops[0]:
@@ -97,7 +99,8 @@ def test_only_an_admin_can_set_or_clear_the_incomplete_marker(node):
 
 
 def test_a_backup_lists_large_files_that_were_never_uploaded(node, monkeypatch):
-    search, searched = backing_up.unlisted_pointers, []
+    search = backing_up.unlisted_pointers
+    searched = []
 
     def noting(folder, register, packs):
         searched.append(len(packs))

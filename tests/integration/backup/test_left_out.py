@@ -15,7 +15,8 @@ from node.protocol.model.register import Register
 from node.service.read.reads import Consistency
 from tests.integration.backup.rollbacks import operator
 
-HISTORY, NODES = "the push history", "the nodes, the regions"
+HISTORY = "the push history"
+NODES = "the nodes, the regions"
 RESTORED = None
 
 REGISTER = {

@@ -225,7 +225,8 @@ async def test_a_renamed_repository_keeps_its_credentials_if_a_copy_gets_the_sav
     async with operator(tmp_path, capsys) as op:
         await op.site.create("acme/web", {"file": "1"})
         await op.site.edit({"acme/web": {"tokens": {"ci": {"sha256": "a" * 64}}, "keys": {"cd": {"key": public_line()}}}})
-        credentials, about = (await records())["acme/web"], {"about": "The site"}
+        credentials = (await records())["acme/web"]
+        about = {"about": "The site"}
         await op.copy_cold()
         await op.site.commit("acme/web", {"file": "2"})
         await op.site.edit({"acme/web": about})

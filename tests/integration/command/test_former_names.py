@@ -199,7 +199,8 @@ async def test_routes_and_pages_answer_alike_under_a_former_name(tmp_path, capsy
         assert (limits["users"][0]["login"], limits["teams"][0]["slug"]) == ("rob", "testers")
         await api("DELETE", "collaborators/qa", status=404)
 
-        browser, eve = await here.account("boss", admin=True), await here.account("eve")
+        browser = await here.account("boss", admin=True)
+        eve = await here.account("eve")
         pages = ("/{group}", "/{repo}/settings", "/-/admin/accounts/{user}", "/-/admin/groups/{group}")
         owners = {
             each.pattern.pattern for each in ADDRESSES if re.match("(?!.*<repository>).*<(owner|name)>", each.pattern.pattern)

@@ -122,7 +122,8 @@ def test_rerunning_an_interrupted_access_import_finishes_it(node, tmp_path, monk
 
 
 def test_rerunning_an_interrupted_backup_finishes_it(tmp_path, monkeypatch):
-    folder, earlier = tmp_path / "backups", tmp_path / "earlier"
+    folder = tmp_path / "backups"
+    earlier = tmp_path / "earlier"
 
     def prepare(_):
         shutil.rmtree(folder, ignore_errors=True)

@@ -130,7 +130,8 @@ async def check_lists(here, shell, bob, monkeypatch):
     assert [line.split()[0] for line in lines] == ["repository", "acme/gone", "bob/gone"]
     assert (await shell.rest("GET", "/-/trash?owner=acme", token=bob)).body["repositories"] == []
 
-    catalog, scans = here.cluster[A].runtime.cluster.catalog, []
+    catalog = here.cluster[A].runtime.cluster.catalog
+    scans = []
     with monkeypatch.context() as patch:
         patch.setattr(catalog, "names", lambda after, limit, names=catalog.names: scans.append(after) or names(after, limit))
         page = (await shell.rest("GET", "/repos", token=bob)).body["repositories"]
@@ -139,7 +140,10 @@ async def check_lists(here, shell, bob, monkeypatch):
 
 
 async def check_github(here, root, bob):
-    api, path, names, links = Api(here, A, root), "/api/v3/user/repos?per_page=2", [], []
+    api = Api(here, A, root)
+    path = "/api/v3/user/repos?per_page=2"
+    names = []
+    links = []
     while path:
         page = await api("GET", path)
         names += (each["full_name"] for each in page.json)
@@ -158,7 +162,9 @@ async def check_github(here, root, bob):
 
 async def check_front_page(here, root, bob):
     async def shown(token, query=""):
-        browser, names, following = here.stranger(), [], [f"?{query}"]
+        browser = here.stranger()
+        names = []
+        following = [f"?{query}"]
         if token:
             await browser.post("/-/sign-in", {"token": token})
         while following:

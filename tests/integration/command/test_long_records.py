@@ -112,7 +112,8 @@ async def test_githubs_lists_can_be_read_by_link_and_by_page_number(tmp_path):
             )
 
         for query, expected in lists.items():
-            path, linked = f"/api/v3/{query}per_page=100", []
+            path = f"/api/v3/{query}per_page=100"
+            linked = []
             assert (await page(f"{path}&page=2"))[0] == expected[100:200]
             while path:
                 names, path = await page(path)

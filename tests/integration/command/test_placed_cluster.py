@@ -39,7 +39,8 @@ async def placed(tmp_path, capsys):
 async def test_a_backup_is_complete_and_can_be_restored_by_repository_name(placed, tmp_path, capsys, monkeypatch):
     monkeypatch.setattr("node.placement.moves.handovers.KEEP_S", 0.1)
     monkeypatch.setattr("node.service.repositories.snapshots.COPIES_PAGE", 2)
-    (here, shell, tips), folder = placed, tmp_path / "backup"
+    here, shell, tips = placed
+    folder = tmp_path / "backup"
     assert "2 repositories" in (await shell.run(f"backup {folder}")).out
 
     outsider, (leaving, *_) = await here.places("acme/site")

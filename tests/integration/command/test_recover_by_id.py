@@ -31,7 +31,8 @@ async def test_a_trashed_repository_can_be_recovered_by_id(tmp_path, capsys):
             tip = await here.create(WEB, {"README.md": "old\n"})
             outsider, (*dead, survivor) = await here.places(WEB)
             shell = OperatorTerminal(here, outsider, (await here.account("ada", admin=True)).token, capsys)
-            sha256, auth = hashlib.sha256(b"large").hexdigest(), {"Authorization": f"Bearer {shell.token}"}
+            sha256 = hashlib.sha256(b"large").hexdigest()
+            auth = {"Authorization": f"Bearer {shell.token}"}
             assert (
                 await ask(here.apps[survivor], "PUT", f"/{WEB}.git/info/lfs/objects/{sha256}", b"large", auth)
             ).status == 200

@@ -38,8 +38,11 @@ async def test_an_interrupted_rename_shows_in_doctor_and_keeps_everything_workin
         browser = await here.account("bob")
         await here.edit({"bob": user("bob"), "acme": group(bob="write")})
         await here.create("bob/notes", {"a": "1"}, tokens=tokens("bob/notes", "write"))
-        bob, job, exported = Api(here, token="bob-all"), Api(here, token="bob/notes-write"), tmp_path / "access.json"
-        locks, lfs = "/bob/notes.git/info/lfs/locks", {"Content-Type": "application/vnd.git-lfs+json"}
+        bob = Api(here, token="bob-all")
+        job = Api(here, token="bob/notes-write")
+        exported = tmp_path / "access.json"
+        locks = "/bob/notes.git/info/lfs/locks"
+        lfs = {"Content-Type": "application/vnd.git-lfs+json"}
         for path, client in (("a", bob), ("b", job)):
             await client("POST", locks, json.dumps({"path": path}).encode(), 201, **lfs)
         exported.write_text((await shell.run("access export")).out)
@@ -97,7 +100,8 @@ async def test_a_guest_learns_a_new_name_from_githubs_api_only_with_a_public_rep
         await here.create("zed/plans", internal=True)
         await here.create("merger-2/docs", public=True)
         await here.service.owners.rename("zed", "merger", by=OPERATOR)
-        guest, paths = here.stranger(), [f"/api/v3/{each}/zed{rest}" for each in ("users", "orgs") for rest in ("", "/repos")]
+        guest = here.stranger()
+        paths = [f"/api/v3/{each}/zed{rest}" for each in ("users", "orgs") for rest in ("", "/repos")]
         for path in (*paths, "/api/v3/orgs/zed/teams", "/api/v3/repos/zed/plans"):
             answer = await guest.get(path, Accept="application/json")
             assert "merger" not in f"{answer.body} {answer.headers}", path

@@ -31,7 +31,8 @@ class Repository:
     """A new repository in which version 2 creates ``main`` and ``topic``."""
 
     def __init__(self, node):
-        self.node, self.name = node, f"acme/r{next(NUMBERS)}"
+        self.node = node
+        self.name = f"acme/r{next(NUMBERS)}"
         node.do("POST", "/repos", {"repo_id": self.name})
         self.push("main~2:refs/heads/main", "main:topic")
 
@@ -61,7 +62,8 @@ def test_a_deleted_branch_and_tag_are_restored_by_an_ordinary_push(node, repo):
     for ref in ("topic", "topic", "v1"):
         repo.restore(ref, confirm=pytest.fail)
     assert repo.refs() == before
-    tip, entries = node.commits[2], repo.reflog("topic")
+    tip = node.commits[2]
+    entries = repo.reflog("topic")
     assert [(each["version"], each["old"], each["new"]) for each in entries] == [(5, None, tip), (4, tip, None), (2, None, tip)]
     assert entries[0]["actor"] == "operator/node-1"
     wait(lambda: TOPIC in str(node.server.service.cluster.receiver.events), 60, "the webhook is sent")

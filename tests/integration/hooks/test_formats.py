@@ -28,7 +28,8 @@ async def test_githubkit_accepts_the_ping_event_and_all_push_events(tmp_path, ca
     monkeypatch.setattr("node.hooks.sender.ROUND_S", 0.02)
     async with site(tmp_path, hook_targets=(TARGET,)) as here, terminal(here, capsys) as shell:
         secret = json.loads((await shell.run(f"hook add ci {URL} --repos '*' --format github --json")).out)["secret"]
-        taken, client = here.cluster.receiver.taken, here.client("acme/web")
+        taken = here.cluster.receiver.taken
+        client = here.client("acme/web")
 
         async def event():
             await until(lambda: taken, every_s=0.01)
@@ -60,7 +61,8 @@ async def test_githubkit_accepts_the_ping_event_and_all_push_events(tmp_path, ca
         git("-c", "user.name=a", "-c", "user.email=a@b", "tag", "-m", "v1", "v1", first, cwd=client)
         git("tag", "v2-blob", f"{first}:a", cwd=client)
         await here.push("acme/web")
-        tag, blob = await event(), await event()
+        tag = await event()
+        blob = await event()
         assert (tag.ref, tag.commits, tag.head_commit.id, blob.head_commit) == ("refs/tags/v1", [], first, None)
 
         monkeypatch.setattr(commits, "COMMITS_MAX", 1)

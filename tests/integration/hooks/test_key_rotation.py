@@ -62,6 +62,7 @@ def test_the_old_secret_is_valid_only_until_the_rotation_ends(tmp_path):
 
 def test_a_retired_key_cannot_decrypt_later_secrets():
     new = new_key("hook", [SharedKey("", KEY)]).secret
-    during, after = encrypt_secret("chosen", [KEY, new]), encrypt_secret("chosen", [new])
+    during = encrypt_secret("chosen", [KEY, new])
+    after = encrypt_secret("chosen", [new])
     assert [decrypt_secret(box, [key]) for box in (during, after) for key in (KEY, new)] == ["chosen", "chosen", None, "chosen"]
     assert KEY not in new

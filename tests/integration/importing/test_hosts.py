@@ -209,7 +209,8 @@ def test_git_sends_the_token_only_to_the_source_server(tmp_path: Path) -> None:
     settings = settings_environment(git_settings(Host(GITEA, "https://127.0.0.1:1/git", "", "acme")), {})
 
     def password_for(url: str) -> str:
-        asked, token = f"url={url}\n".encode(), "\ufeffs$c\\nr%s\r\n"
+        asked = f"url={url}\n".encode()
+        token = "\ufeffs$c\\nr%s\r\n"
         ran = git("credential", "fill", cwd=tmp_path, ok=False, stdin=asked, GITQUORUM_SOURCE_TOKEN=token, **settings)
         return ran.out.partition("password=")[2]
 

@@ -72,7 +72,8 @@ def test_large_files_are_imported_despite_misleading_lfs_settings(node, old, tmp
 
 def test_a_missing_large_file_does_not_prevent_copying_the_other_files(node, tmp_path, monkeypatch, capsys):
     install_git_lfs(tmp_path, monkeypatch, "exit 127")
-    path, target = node.work("lost", commits=1), tmp_path / "mirror.git"
+    path = node.work("lost", commits=1)
+    target = tmp_path / "mirror.git"
     commit_large(node, path, b"first")
     import_(node.address, str(path), "team/lost", Recorder())
     mirror(node.address, "team/lost", target, Recorder())

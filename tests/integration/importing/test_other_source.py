@@ -39,8 +39,11 @@ def test_an_import_cannot_be_updated_or_resumed_from_an_unrelated_source(tmp_pat
         raise KeyboardInterrupt
 
     with operated(tmp_path / "node") as node:
-        web, shop, write = node.server.work("web", commits=1), node.server.work("shop", commits=1), Sender.write
-        unrelated, first = new_root(shop, "shop"), new_root(web, "web")
+        web = node.server.work("web", commits=1)
+        shop = node.server.work("shop", commits=1)
+        write = Sender.write
+        unrelated = new_root(shop, "shop")
+        first = new_root(web, "web")
         monkeypatch.setattr(Sender, "write", interrupted)
         with pytest.raises(KeyboardInterrupt):
             run(web)

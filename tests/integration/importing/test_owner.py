@@ -76,7 +76,8 @@ async def test_other_repositories_of_the_same_name_are_left_alone(tmp_path, caps
 
 async def test_the_final_comparison_detects_a_changed_source(tmp_path, capsys, monkeypatch):
     async with migration(tmp_path, capsys, monkeypatch) as move:
-        work, run = move.add("busy"), Mover.run
+        work = move.add("busy")
+        run = Mover.run
         monkeypatch.setattr(Mover, "run", lambda *arguments: (run(*arguments), work.commit("meanwhile")))
         assert await move.run(code=1) == {"busy": "differs"}
         assert move.found["busy"]["comparison"]["refs"]["differing"] == ["refs/heads/main"]
@@ -217,7 +218,9 @@ async def test_issues_and_pull_requests_are_counted_where_the_source_tells(tmp_p
 
 async def test_git_is_tried_again_if_the_source_answers_again(tmp_path, capsys, monkeypatch):
     async with migration(tmp_path, capsys, monkeypatch) as move:
-        work, git, failed = move.add("web"), Remote.git, []
+        work = move.add("web")
+        git = Remote.git
+        failed = []
 
         def flaky(remote, command, *arguments, **options):
             if command not in failed:

@@ -26,7 +26,8 @@ def node(tmp_path_factory):
 
 def history(node, name, *commits):
     """Creates a repository. Each item of ``commits`` lists the sizes of the incompressible files to add in one commit."""
-    path, noise = node.work(name, commits=1), random.Random(name)
+    path = node.work(name, commits=1)
+    noise = random.Random(name)
     for number, sizes in enumerate(commits):
         for index, size in enumerate(sizes):
             (path / f"{number}-{index}").write_bytes(noise.randbytes(size))
@@ -57,7 +58,9 @@ def test_large_histories_commits_and_trees_are_imported_completely(node):
 
 
 def test_an_interrupted_transfer_resumes_without_resending_data(node, monkeypatch):
-    path, url, sizes = history(node, "resumed", [9000], [9000] * 4), f"http://127.0.0.1:{node.port}", []
+    path = history(node, "resumed", [9000], [9000] * 4)
+    url = f"http://127.0.0.1:{node.port}"
+    sizes = []
 
     def push(*arguments, **options):
         pushed(*arguments, **options)

@@ -22,7 +22,8 @@ from tests.support.in_process.runtime import A
 
 pytestmark = pytest.mark.slow
 
-CREATED, PUBLISHED = "2020-01-02T03:04:05Z", "2021-06-07T08:09:10Z"
+CREATED = "2020-01-02T03:04:05Z"
+PUBLISHED = "2021-06-07T08:09:10Z"
 SECRET = "0123456789abcdef" * 2
 BINARY = "application/octet-stream"
 
@@ -31,7 +32,9 @@ class GitHub:
     """The releases of ``acme/web`` on both sides."""
 
     def __init__(self, move, *tags, **fields):
-        self.move, self.releases, self.api = move, [], Api(move.here, token=move.shell.token)
+        self.move = move
+        self.releases = []
+        self.api = Api(move.here, token=move.shell.token)
         self.work = move.add("web", **fields)
         for tag in tags:
             self.work.git("tag", tag)
@@ -81,7 +84,8 @@ async def test_releases_arrive_with_their_dates_authors_and_files_and_follow_the
         assert await hub.files() == {"v1/app": b"one", "v1/my.app": b"odd", "v3/app": b"three"}
         assert move.result["left_behind"]["release_files"]["count"] == 2
 
-        version, move.host.asked = await hub.version(), []
+        version = await hub.version()
+        move.host.asked = []
         assert await move.run("--update --prune") == {"web": "unchanged"}
         assert await hub.version() == version
         assert not any("/assets/" in each.path for each in move.host.asked)
@@ -110,7 +114,8 @@ async def test_releases_arrive_with_their_dates_authors_and_files_and_follow_the
 async def test_only_pruning_overwrites_what_was_made_or_edited_here(tmp_path, capsys, monkeypatch):
     async with migration(tmp_path, capsys, monkeypatch, "github") as move:
         hub = GitHub(move, "v1", "v2", "ours", permissions={"push": True})
-        one, draft = hub.release(1, "v1"), hub.release(2, "hidden", draft=True)
+        one = hub.release(1, "v1")
+        draft = hub.release(2, "hidden", draft=True)
         await move.run()
         path = f"releases/{(await hub.here())['v1']['id']}"
         await hub.api("PATCH", path, {"body": "Edited"})
@@ -173,7 +178,8 @@ async def test_if_the_source_lists_only_its_newest_releases_they_are_copied_and_
 
 async def test_the_final_comparison_detects_a_new_release(tmp_path, capsys, monkeypatch):
     async with migration(tmp_path, capsys, monkeypatch, "github") as move:
-        hub, run = GitHub(move, "v1"), Mover.run
+        hub = GitHub(move, "v1")
+        run = Mover.run
         monkeypatch.setattr(Mover, "run", lambda *given: (run(*given), hub.release(1, "v1", hub.asset(1, "app", b"x"))))
         assert await move.run(code=1) == {"web": "differs"}
         assert move.found["web"]["comparison"]["release_files"]["differing"] == ["v1/app"]
@@ -181,7 +187,8 @@ async def test_the_final_comparison_detects_a_new_release(tmp_path, capsys, monk
 
 async def test_at_level_3_releases_arrive_without_origins_and_pruning_adds_them_later(tmp_path, capsys, monkeypatch):
     async with migration(tmp_path, capsys, monkeypatch, "github") as move:
-        hub, levels = GitHub(move, "v1"), move.here.cluster[A].journal.levels
+        hub = GitHub(move, "v1")
+        levels = move.here.cluster[A].journal.levels
         hub.release(1, "v1", hub.asset(1, "app", b"one"))
         levels.current = replace(levels.current, active=3)
         await move.run()
@@ -195,12 +202,15 @@ async def test_at_level_3_releases_arrive_without_origins_and_pruning_adds_them_
 
 async def test_only_an_admin_states_an_origin_and_a_wrong_digest_replaces_nothing(tmp_path, capsys, monkeypatch):
     async with migration(tmp_path, capsys, monkeypatch, "github") as move:
-        hub, ada = GitHub(move, "v1"), await move.here.account("ada")
+        hub = GitHub(move, "v1")
+        ada = await move.here.account("ada")
         hub.release(1, "v1", hub.asset(1, "app", b"one"))
         await move.run()
         await move.here.edit({WEB: {"grants": {"ada": "write"}}})
-        writer, release = Api(move.here, token=ada.token), (await hub.here())["v1"]
-        imported, path = {"id": "1", "version": "1", "author": "root"}, f"releases/{release['id']}"
+        writer = Api(move.here, token=ada.token)
+        release = (await hub.here())["v1"]
+        imported = {"id": "1", "version": "1", "author": "root"}
+        path = f"releases/{release['id']}"
         await writer("PATCH", path, {"imported": imported}, 403)
         await writer("POST", f"{path}/assets?name=x&imported={quote(json.dumps(imported))}", b"x", 403)
         await hub.api("POST", f"{path}/assets?name=x&imported=1", b"x", 422)
@@ -242,7 +252,8 @@ async def test_only_links_to_the_files_of_the_same_gitlab_project_are_fetched(tm
 
 async def test_a_gitlab_project_stays_private_if_a_job_hides_its_artifacts(tmp_path, capsys, monkeypatch):
     async with migration(tmp_path, capsys, monkeypatch, "gitlab") as move:
-        hub, answer = GitHub(move, "v1", id=7, anonymous=True, visibility="public"), move.host.otherwise
+        hub = GitHub(move, "v1", id=7, anonymous=True, visibility="public")
+        answer = move.host.otherwise
         move.host.otherwise = lambda it: (
             (403, {}, {}) if "/jobs/" in it.path and "Authorization" not in it.headers else answer(it)
         )

@@ -20,7 +20,9 @@ from tests.support.fakes.command_cluster import Recorder
 from tests.support.in_process.operated import operated
 from tests.support.waiting import wait
 
-MAIN, A, A_B = "refs/heads/main", "refs/heads/a", "refs/heads/a/b"
+MAIN = "refs/heads/main"
+A = "refs/heads/a"
+A_B = "refs/heads/a/b"
 
 
 @pytest.fixture(scope="module")
@@ -49,7 +51,8 @@ def test_refs_are_overwritten_or_deleted_only_with_the_prune_option(there, here,
 
 @pytest.mark.slow
 def test_an_update_overwrites_diverged_branches_only_with_the_prune_option(node, monkeypatch):
-    path, counts = node.server.work("source", commits=3), []
+    path = node.server.work("source", commits=3)
+    counts = []
 
     def update(**options):
         return import_(node.url, str(path), "team/web", Recorder(), update=True, **options)
@@ -159,7 +162,8 @@ def test_a_failed_update_does_not_leave_an_empty_repository_marked_as_incomplete
 
 @pytest.mark.slow
 def test_an_import_succeeds_even_if_a_hook_refuses_to_create_or_delete_the_marker_ref(tmp_path, monkeypatch):
-    hook, refused = tmp_path / "hook", tmp_path / "refused"
+    hook = tmp_path / "hook"
+    refused = tmp_path / "refused"
     hook.write_text(f"#!/bin/sh\n! grep -E -f {refused}\n")
     hook.chmod(0o700)
     monkeypatch.setattr(ref_batches, "SPLIT_MIN", 1)
@@ -186,7 +190,8 @@ def test_two_imports_cannot_use_the_same_folder_at_once():
 @pytest.mark.slow
 def test_a_mirror_follows_changes_to_the_repository_name_and_description(tmp_path):
     with operated(tmp_path / "node", replicas=3, trash_days=7) as node:
-        path, target = node.server.work(commits=1), tmp_path / "mirror.git"
+        path = node.server.work(commits=1)
+        target = tmp_path / "mirror.git"
         import_(node.url, str(path), "alice/project", Recorder())
         mirror(node.url, "alice/project", target, Recorder())
         with pytest.raises(CommandError, match="is not a mirror"):

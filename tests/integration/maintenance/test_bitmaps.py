@@ -47,7 +47,8 @@ async def grown(cluster: InProcessCluster, parent: Thing | None, commits: int) -
 
 async def covered(cluster: InProcessCluster, packs: int) -> Path:
     """Waits until the repository has ``packs`` packs, all covered by one bitmap. Then verifies the bitmap with git."""
-    replica, folder = await cluster[A].replica(), cluster[A].store.path(str(NAME))
+    replica = await cluster[A].replica()
+    folder = cluster[A].store.path(str(NAME))
 
     def done() -> bool:
         listed = replica.register
@@ -87,8 +88,10 @@ async def test_a_sweep_does_not_wait_for_the_next_bitmap(tmp_path: Path) -> None
     async with one_repository((A,), disks=tmp_path, **{**LARGE, "replaced_packs_keep_s": 0.5}) as cluster:
         await grown(cluster, None, 300)
         await push(cluster, A, "refs/heads/gone", None, gone := history(100, b"gone"))
-        folder, bench = await covered(cluster, 2), cluster[A].store.repacker
-        make, seen = bench.make_bitmap, []
+        folder = await covered(cluster, 2)
+        bench = cluster[A].store.repacker
+        make = bench.make_bitmap
+        seen = []
 
         async def watched(register: Register) -> None:
             seen.append(gone[-1].oid in git("-C", folder, "cat-file", "--batch-all-objects", "--batch-check"))
@@ -135,14 +138,16 @@ async def test_a_hanging_bitmap_build_does_not_block_the_deletion_of_swept_packs
         await push(cluster, A, "refs/heads/gone", gone[-1], [])
         await until(lambda: begun)
         await cluster[A].service.writes.mark(NAME, by=Credential(), now=True)
-        replica, folder = await cluster[A].replica(), cluster[A].store.path(str(NAME))
+        replica = await cluster[A].replica()
+        folder = cluster[A].store.path(str(NAME))
         await until(lambda: len(replica.register.packs) == 1 and pack_files(folder) == files_of(replica.register), 30, 0.02)
         await until(lambda: begun[-1], every_s=0.02)
 
 
 async def test_a_clone_receives_the_base_of_every_delta(tmp_path: Path) -> None:
     """After a force push from a shallow clone, the largest pack is thin and has deltas against an unreachable blob."""
-    work, text = tmp_path / "work", "".join(f"{number**7}\n" for number in range(500))
+    work = tmp_path / "work"
+    text = "".join(f"{number**7}\n" for number in range(500))
     git("init", "--quiet", work)
 
     async def pushed(old: Oid, *amend: str) -> Oid:
@@ -191,7 +196,8 @@ async def test_a_failed_bitmap_build_does_not_delay_repacks(tmp_path: Path) -> N
     async with InProcessCluster((A,), disks=tmp_path, join_packs=3, **LARGE) as cluster:
         cluster[A].store.repacker.make_bitmap = failing
         await cluster.create()
-        replica, folder = await cluster[A].replica(), cluster[A].store.path(str(NAME))
+        replica = await cluster[A].replica()
+        folder = cluster[A].store.path(str(NAME))
         with capture_logs() as logs:
             await grown(cluster, await grown(cluster, await grown(cluster, None, 300), 1), 1)
             await until(lambda: len(replica.register.packs) < 3 and pack_files(folder) == files_of(replica.register))

@@ -100,7 +100,8 @@ async def test_a_rejoining_node_hides_downloaded_packs_that_a_sweep_has_replaced
 async def test_recently_reachable_objects_are_kept_for_the_retention_period(tmp_path: Path) -> None:
     async with InProcessCluster((A,), disks=tmp_path, **SOON) as cluster:
         main, old = await with_garbage(cluster)
-        clock, wall_ms = cluster[A].clock, cluster[A].clock.wall_ms
+        clock = cluster[A].clock
+        wall_ms = cluster[A].clock.wall_ms
         clock.wall_ms = lambda: wall_ms() + 10 * DAY_MS  # type: ignore[method-assign]
         await push(cluster, A, TOPIC, None, young := history(1, b"young", old[2]))
         await push(cluster, A, TOPIC, young[-1], [])
@@ -180,7 +181,8 @@ async def test_a_push_blames_a_deletion_and_not_the_garbage_collection_that_it_i
 async def test_another_node_sweeps_if_the_first_node_has_a_faulty_git(tmp_path: Path, lie: str) -> None:
     async with InProcessCluster(disks=tmp_path, join_quiet_s=4.0, **SOON) as cluster:
         main, gone = await with_garbage(cluster)
-        liar, honest = cluster[A].store.repacker, cluster[A].store.repacker.collect
+        liar = cluster[A].store.repacker
+        honest = cluster[A].store.repacker.collect
         _, go_on = zip(*(held_up(cluster[node].store.repacker, "collect") for node in (B, C)), strict=True)
 
         async def lying(name: str, packs: Sequence[PackRef], roots: Collection[Oid], without=()) -> PackRef:
@@ -201,7 +203,8 @@ async def test_a_node_cancels_its_slow_sweep_when_a_peer_finishes_first(tmp_path
     """A node runs one maintenance git process at a time, so its own sweep would delay its check of the peer's pack."""
     async with InProcessCluster((A, B), disks=tmp_path, join_quiet_s=2.0, **SOON) as cluster:
         main, _ = await with_garbage(cluster)
-        slow, begun = cluster[A].store.repacker, asyncio.Event()
+        slow = cluster[A].store.repacker
+        begun = asyncio.Event()
         _, go_on = held_up(cluster[B].store.repacker, "collect")
 
         async def for_ever(*_: object) -> None:
@@ -223,9 +226,11 @@ async def test_a_node_cancels_its_slow_sweep_when_a_peer_finishes_first(tmp_path
 async def test_a_node_whose_sweep_is_rejected_backs_off_longer_than_its_peer(tmp_path: Path) -> None:
     async with InProcessCluster((A, B), disks=tmp_path, join_quiet_s=0.05, **SOON) as cluster:
         _, gone = await with_garbage(cluster)
-        liar, honest = cluster[A].store.repacker, cluster[A].store.repacker.collect
+        liar = cluster[A].store.repacker
+        honest = cluster[A].store.repacker.collect
         reached, _ = held_up(cluster[B].store.repacker, "collect")
-        rounds, pauses_s = asyncio.Queue[None](), []
+        rounds = asyncio.Queue[None]()
+        pauses_s = []
 
         async def lying(name: str, packs: Sequence[PackRef], roots: Collection[Oid], without=()) -> PackRef:
             await reached.wait()
@@ -245,7 +250,8 @@ async def test_a_second_sweep_request_cancels_the_first_sweep(tmp_path: Path) ->
     """The admin forgets --now, then repeats the command with --now. Removing a leaked password must not take two sweeps."""
     async with InProcessCluster((A,), disks=tmp_path, **SOON) as cluster:
         main, _ = await with_garbage(cluster)
-        repacker, sweep = cluster[A].store.repacker, cluster[A].store.repacker.collect
+        repacker = cluster[A].store.repacker
+        sweep = cluster[A].store.repacker.collect
         reached, _ = held_up(repacker, "collect")
         await mark(cluster, now=False)
         await asyncio.wait_for(reached.wait(), 30)
@@ -258,7 +264,8 @@ async def test_the_staged_pack_expires_if_a_sweep_is_cancelled_late(tmp_path: Pa
     async with InProcessCluster((A,), disks=tmp_path, **SOON) as cluster:
         main, _ = await with_garbage(cluster)
         await (replica := await cluster[A].replica()).write_out()
-        repacker, loop = cluster[A].store.repacker, asyncio.get_running_loop()
+        repacker = cluster[A].store.repacker
+        loop = asyncio.get_running_loop()
         adopt = repacker._stage.adopt
 
         def cancelling(folder: Path, pack: PackRef) -> None:
@@ -362,11 +369,15 @@ async def test_a_slow_repair_does_not_bring_back_a_pack_that_a_sweep_removed(tmp
     async with InProcessCluster(disks=tmp_path, **SOON) as cluster:
         _, gone = await with_garbage(cluster)
         register = await cluster.read(B)
-        replica, store = await cluster[B].replica(), cluster[B].store
+        replica = await cluster[B].replica()
+        store = cluster[B].store
         await until(lambda: replica.synced >= register.position.version)
-        folder, garbage = store.path(str(NAME)), register.needs(0).packs[-1]
+        folder = store.path(str(NAME))
+        garbage = register.needs(0).packs[-1]
         (folder / "objects/pack" / f"{garbage.name}.pack").unlink()
-        real, downloaded, go_on = store.repairer.restage, asyncio.Event(), asyncio.Event()
+        real = store.repairer.restage
+        downloaded = asyncio.Event()
+        go_on = asyncio.Event()
 
         async def slow(*arguments: Any) -> None:  # a download that takes longer than the sweep
             await real(*arguments)
@@ -471,13 +482,18 @@ class Client:
     """A client that pushes and deletes its own branches, and builds on old commits without resending them."""
 
     def __init__(self, cluster: InProcessCluster, seed: int, counts: Counter[str]) -> None:
-        self._cluster, self._rng, self._seed, self._counts = cluster, random.Random(seed), seed, counts
+        self._cluster = cluster
+        self._rng = random.Random(seed)
+        self._seed = seed
+        self._counts = counts
         self._commits: list[Thing] = []
         self.refs: dict[RefName, Oid] = {}
 
     async def step(self, number: int) -> None:
-        rng, node = self._rng, self._rng.choice((A, B, C))
-        ref, draw = RefName(f"refs/heads/{self._seed}-{rng.randrange(3)}"), rng.random()
+        rng = self._rng
+        node = self._rng.choice((A, B, C))
+        ref = RefName(f"refs/heads/{self._seed}-{rng.randrange(3)}")
+        draw = rng.random()
         if draw < 0.05:
             outcome = await self._cluster[node].service.writes.mark(NAME, by=Credential(), now=rng.random() < 0.8)
             self._counts[f"mark {outcome.kind.value}"] += 1
@@ -513,7 +529,8 @@ class Client:
 @pytest.mark.slow
 @pytest.mark.timeout(0)
 async def test_git_fsck_passes_after_random_ref_changes_and_sweeps(tmp_path: Path, pytestconfig: pytest.Config) -> None:
-    steps, counts = int(os.environ.get("GITQUORUM_TEST_SWEEP_STEPS", "150")), Counter[str]()
+    steps = int(os.environ.get("GITQUORUM_TEST_SWEEP_STEPS", "150"))
+    counts = Counter[str]()
     async with one_repository(disks=tmp_path, join_packs=16, join_quiet_s=8.0, prepare_timeout_s=30.0, **SOON) as cluster:
         await push(cluster, A, MAIN, None, history(1))
         clients = [Client(cluster, 3 * int(pytestconfig.getoption("seed")) + number, counts) for number in range(3)]

@@ -48,7 +48,8 @@ async def test_a_sweep_keeps_its_finished_pieces_after_a_restart(tmp_path: Path)
         main = await filled(cluster)
         clean = (await cluster.read(A)).needs(0).packs[0]
         collector: Any = insides.garbage_collector(cluster[A].runtime)
-        rewrite, rewritten = collector._rewrite, asyncio.Event()
+        rewrite = collector._rewrite
+        rewritten = asyncio.Event()
 
         async def only_once(*arguments: Any) -> None:
             await rewrite(*arguments)
@@ -98,7 +99,9 @@ async def test_a_second_node_can_finish_a_sweep_after_a_concurrent_push_and_repa
 async def test_a_piece_with_extra_or_missing_objects_is_rejected(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     async with InProcessCluster(disks=tmp_path, **SOON) as cluster:
         main = await filled(cluster)
-        packs, store, roots = (await cluster.read(A)).needs(0).packs, cluster[A].store, {main[-1].oid}
+        packs = (await cluster.read(A)).needs(0).packs
+        store = cluster[A].store
+        roots = {main[-1].oid}
         assert await (await cluster[A].replica()).write_out(timeout_s=60)
         clean, dirty = packs[:2]
         assert await store.stage_linked(str(NAME), clean)

@@ -119,13 +119,16 @@ async def test_a_file_that_outlives_its_pointer_is_dropped_only_as_an_orphan(tmp
 async def test_random_sweeps_never_drop_a_referenced_file(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Four clients behave like git-lfs, while sweeps drop files as aggressively as allowed (L5)."""
     monkeypatch.setattr(pack_scheduler, "TICK_S", 0.01)
-    rng, steps, counts = random.Random(STEPS), iter(range(STEPS)), Counter[str]()
+    rng = random.Random(STEPS)
+    steps = iter(range(STEPS))
+    counts = Counter[str]()
     contents = {pointing(b"%d" % number)[-1].oid: b"%d" % number for number in range(12)}
     async with one_repository(disks=tmp_path, replaced_packs_keep_s=0.2, join_quiet_s=8) as cluster:
 
         async def client(ref: str) -> None:
             for step in steps:
-                node, content = rng.choice(cluster.nodes), rng.choice(list(contents.values()))
+                node = rng.choice(cluster.nodes)
+                content = rng.choice(list(contents.values()))
                 if file_of(content).sha256 not in (register := await cluster.read(node)).files:
                     counts[f"upload {(await upload(cluster, node, content)).kind.value}"] += 1
                 await asyncio.sleep(0.05 * rng.random())

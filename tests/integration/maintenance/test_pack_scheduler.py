@@ -108,7 +108,8 @@ async def test_another_node_repacks_if_the_first_node_stalls(tmp_path: Path) -> 
 async def test_a_repack_that_loses_an_object_is_refused(tmp_path: Path) -> None:
     """A faulty node omits one pack from its repack, and its own check is broken too. Its peers must refuse the result (K2)."""
     async with InProcessCluster(disks=tmp_path, **SOON) as cluster:
-        liar, honest = cluster[A].store.repacker, cluster[A].store.repacker.join
+        liar = cluster[A].store.repacker
+        honest = cluster[A].store.repacker.join
 
         async def lying(name: str, packs: Sequence[PackRef]) -> PackRef:
             return await honest(name, packs[1:])
@@ -136,8 +137,11 @@ async def test_a_node_verifies_the_result_of_its_own_repack(tmp_path: Path) -> N
 async def test_a_branch_that_is_deleted_and_pushed_again_keeps_its_pack(tmp_path: Path) -> None:
     """The same pack is pushed again after a repack made it obsolete, but before it is removed (K4)."""
     async with one_repository((A,), disks=tmp_path, **SOON) as cluster:
-        branch, steps = history(1, b"branch"), cluster[A].store.obsolete_packs
-        wait_shielded, reached, go_on = steps.wait_for_readers, asyncio.Event(), asyncio.Event()
+        branch = history(1, b"branch")
+        steps = cluster[A].store.obsolete_packs
+        wait_shielded = steps.wait_for_readers
+        reached = asyncio.Event()
+        go_on = asyncio.Event()
 
         async def stalled(name: str) -> None:
             reached.set()
@@ -173,7 +177,8 @@ async def test_the_pack_of_an_accepted_change_is_kept(tmp_path: Path) -> None:
 
 async def test_no_pack_is_removed_before_its_replacement_is_synced(tmp_path: Path) -> None:
     async with one_repository((A,), disks=tmp_path, **SOON) as cluster:
-        store, go_on = cluster[A].store, asyncio.Event()
+        store = cluster[A].store
+        go_on = asyncio.Event()
         sync = store.sync
 
         async def stalled(name: str) -> str:
@@ -239,7 +244,8 @@ async def test_a_node_catches_up_after_missing_the_deletion_of_packs(tmp_path: P
 
 async def test_access_records_are_repacked_too_and_stay_readable(tmp_path: Path) -> None:
     async with InProcessCluster((A,), disks=tmp_path, access="tokens", **SOON) as cluster:
-        service, names = cluster[A].service, [f"user-{number}" for number in range(6)]
+        service = cluster[A].service
+        names = [f"user-{number}" for number in range(6)]
         for name in names:
             await service.edits.edit(Credential(operator=A), {name: user(name)})
         await until(lambda: cluster[A].runtime.activity.report.packs_deleted > 0)

@@ -62,7 +62,9 @@ class Client:
     """Has a token and a line of commits. Its public methods without arguments are the rows of ``EXPECTED``."""
 
     def __init__(self, cluster: InProcessCluster, folder: Path) -> None:
-        self._cluster, self._pushed, self._headers = cluster, 0, dict[str, str]()
+        self._cluster = cluster
+        self._pushed = 0
+        self._headers = dict[str, str]()
         self._apps = {node: _app(cluster, node) for node in cluster.nodes}
         self._commits, self._packs = _history(folder)
 
@@ -139,7 +141,9 @@ async def test_an_operation_costs_exactly_what_the_table_says(operation: str, tm
 
 async def _count(cluster: InProcessCluster, operation: Callable[[], Any]) -> dict[str, Counter[str]]:
     """Returns the costs of the operation by column and kind."""
-    syncs, processes, start = Counter[str](), Counter[str](), subprocess.Popen.__init__
+    syncs = Counter[str]()
+    processes = Counter[str]()
+    start = subprocess.Popen.__init__
 
     def sync(descriptor: int) -> None:
         path = re.sub(r".*/nodes/node-\d/?", "", os.readlink(f"/proc/self/fd/{descriptor}"))
@@ -152,7 +156,8 @@ async def _count(cluster: InProcessCluster, operation: Callable[[], Any]) -> dic
     def transactions() -> Counter[str]:
         return Counter({node: box.journal.commits for node, box in cluster.boxes.items()})
 
-    before, log = transactions(), cluster.network.log
+    before = transactions()
+    log = cluster.network.log
     log.clear()
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(os, "fsync", sync)
@@ -171,7 +176,8 @@ def _checks_rights(message: Message) -> bool:
 
 
 def _app(cluster: InProcessCluster, node: NodeId) -> Any:
-    service, config = cluster[node].service, cluster.config(node)
+    service = cluster[node].service
+    config = cluster.config(node)
     return create_app(service, config, smart_http=SmartHttp(service, config))
 
 

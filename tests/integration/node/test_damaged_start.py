@@ -108,7 +108,8 @@ async def test_f4_startup_repairs_the_pack_of_an_undecided_change_after_a_power_
     def voter(epoch: str) -> Subject:
         return Subject(tmp_path / "data", script.nodes, lambda kind, **facts: None, None, script.packs, epoch)
 
-    node, pack = voter("first"), script.packs[0]
+    node = voter("first")
+    pack = script.packs[0]
     await node.start()
     assert await script.prepare(script, node)
     await node.settle()
@@ -135,7 +136,8 @@ async def test_f4_startup_repairs_the_pack_of_an_undecided_change_after_a_power_
 
 async def test_a_deletion_is_synced_before_the_journal_records_it(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Without the sync, a power cut could bring back the old folder, which would be mistaken for the recreated repository."""
-    folder, synced = await lived(tmp_path), list[str]()
+    folder = await lived(tmp_path)
+    synced = list[str]()
     node = subject(tmp_path, "second")
     await node.start()
     try:

@@ -38,7 +38,8 @@ from tests.support.values.git import MAIN, NAME, change_of, created, git, histor
 
 SYNCED_S = (DEFERRED_DELAYS + 2) * SYNC_DELAY_S
 
-COMMITTED, ABORTED = OutcomeKind.COMMITTED, OutcomeKind.ABORTED
+COMMITTED = OutcomeKind.COMMITTED
+ABORTED = OutcomeKind.ABORTED
 
 
 # ---------------------------------------------------------------- the node
@@ -90,7 +91,8 @@ async def test_files_are_rewritten_if_a_sync_fails_on_a_full_disk() -> None:
         await cluster.push(A, 1, content=b"x")
         await cluster.settle(SYNCED_S)
         placed: list[str] = []
-        lay, write_refs = store.write_objects, store.write_refs
+        lay = store.write_objects
+        write_refs = store.write_refs
 
         async def noted_lay(register: Register, needs: Needs, packs: Sequence[InlinePack]) -> None:
             placed.extend(f"pack {pack.pack.decode()}" for pack in packs)
@@ -100,7 +102,8 @@ async def test_files_are_rewritten_if_a_sync_fails_on_a_full_disk() -> None:
             placed.append("refs")
             await write_refs(register)
 
-        store.write_objects, store.write_refs = noted_lay, noted_materialise
+        store.write_objects = noted_lay
+        store.write_refs = noted_materialise
         store.failures.clear()
         await cluster.settle(30)
         assert placed == ["pack x", "refs"]
@@ -153,8 +156,11 @@ async def test_repositories_can_be_deleted_but_not_created_when_disk_space_is_lo
 
 async def test_the_failure_detector_can_be_cancelled_while_a_probe_is_pending() -> None:
     """Python 3.11's ``wait_for`` can swallow the cancellation, which would keep the node from stopping."""
-    config, journal = InProcessCluster((A, B), heartbeat_s=30.0, suspect_after_s=60.0).config(A), MemoryJournal(A)
-    clock, seen, peers = SystemClock(), SeenEpochs(journal.epochs), FakePeers(Network(), A)
+    config = InProcessCluster((A, B), heartbeat_s=30.0, suspect_after_s=60.0).config(A)
+    journal = MemoryJournal(A)
+    clock = SystemClock()
+    seen = SeenEpochs(journal.epochs)
+    peers = FakePeers(Network(), A)
     heartbeats = Heartbeats(config, Nodes(config), peers, clock, journal, seen, Supervisor(clock), Mock(), Mock())
     running = asyncio.create_task(heartbeats.run())
     await asyncio.sleep(0.01)

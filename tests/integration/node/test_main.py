@@ -207,10 +207,8 @@ def test_doctor_lists_the_nodes_whose_history_is_incomplete() -> None:
 
 
 def test_doctor_relays_the_warnings_of_a_node() -> None:
-    place, serving = (
-        ClusterNode("node-2", 0, Path(), "https://git.example.org"),
-        {"running": False, "serving": True, "ready": True},
-    )
+    place = ClusterNode("node-2", 0, Path(), "https://git.example.org")
+    serving = {"running": False, "serving": True, "ready": True}
     (found,) = nodes.nodes_reachable({place: {**serving, "reason": "cert.pem expires on 2026-12-24"}})
     assert found.state == "note"
     assert all(words in found.detail for words in ("node-2", "cert.pem expires on 2026-12-24"))

@@ -92,7 +92,8 @@ async def test_a_node_can_restart_if_it_crashed_while_catching_up_on_a_deletion(
         await cluster.settle(3)
         await cluster.delete(B)
         await cluster.settle(3)
-        journal, write = cluster[C].journal, cluster[C].journal.write
+        journal = cluster[C].journal
+        write = cluster[C].journal.write
         moves = 0
 
         async def write_one(op: object, **kwargs: object) -> object:
@@ -326,11 +327,13 @@ async def test_an_exception_in_the_state_machine_takes_the_replica_out_of_servic
 async def test_waiting_requests_are_answered_at_once_when_a_replica_is_set_aside() -> None:
     async with cluster_with_repository(settle_s=2) as cluster:
         cluster.network.rule = lambda sender, to, message: None if isinstance(message, Download) else 0.001
-        replica, runtime = await cluster[B].replica(), cluster[B].runtime
+        replica = await cluster[B].replica()
+        runtime = cluster[B].runtime
         assert runtime is not None
         pack, _ = pack_of(b"L" * 200_000)
         change = moved(replica.register, {"refs/heads/main": oid(1)}, packs=[pack])
-        voters, ballot = replica.register.voters, Ballot(99, A, 1)
+        voters = replica.register.voters
+        ballot = Ballot(99, A, 1)
         prepare = Prepare(NAME.key, voters.digest, ballot, change, voters.majority, 2.0)
         waiting = asyncio.create_task(reply_to(runtime, A, prepare))
         await asyncio.sleep(0.1)

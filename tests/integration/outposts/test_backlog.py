@@ -19,7 +19,9 @@ async def no_files(*_):
 
 
 async def test_a_backlog_is_transferred_in_pieces_and_resumes_after_an_interruption(tmp_path, monkeypatch):
-    run, stored, heads = Carrier._run, [], set()
+    run = Carrier._run
+    stored = []
+    heads = set()
 
     async def interrupted(carrier, *arguments):
         outcome = await run(carrier, *arguments)
@@ -33,7 +35,9 @@ async def test_a_backlog_is_transferred_in_pieces_and_resumes_after_an_interrupt
     monkeypatch.setattr(repack, "PIECE_BYTES", 50_000)
     async with world(tmp_path) as w:
         await w.add_outpost()
-        bob, name, before = await w.clone("bob", w.leader()), sha256(b"film").hexdigest(), w.refs()[MAIN]
+        bob = await w.clone("bob", w.leader())
+        name = sha256(b"film").hexdigest()
+        before = w.refs()[MAIN]
         with patch.object(Carrier, "_run", interrupted), patch.object(FileSync, "to_home", no_files):
             with w.paused():
                 assert (await w.call(w.leader(), "PUT", f"/{WEB}.git/info/lfs/objects/{name}", b"film")).status == 200
@@ -47,7 +51,9 @@ async def test_a_backlog_is_transferred_in_pieces_and_resumes_after_an_interrupt
 
 
 async def test_an_outpost_is_marked_as_incomplete_until_it_has_all_refs(tmp_path, monkeypatch):
-    push, order, mark = Carrier.push, [], "refs/gitquorum/incomplete/import/x"
+    push = Carrier.push
+    order = []
+    mark = "refs/gitquorum/incomplete/import/x"
 
     async def noted(carrier, pushed, *arguments):
         order.extend(update.ref for update in pushed.updates if update.ref.startswith((mark, "refs/tags/")))

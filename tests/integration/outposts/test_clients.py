@@ -27,14 +27,16 @@ async def test_conflicting_pushes_made_during_a_partition_can_be_merged(tmp_path
         shell = Terminal(w.site.url(A), w.tokens["ada"], tmp_path, capsys)
         assert "accepts pushes while its region is cut off" in (await shell.run(f"repo edit {WEB} --outpost eu")).out
         (neighbor,) = set(w.nodes("eu")) - {w.leader()}
-        ada, bob = await w.clone("ada", A), await w.clone("bob", neighbor)
+        ada = await w.clone("ada", A)
+        bob = await w.clone("bob", neighbor)
         await bob.commit("linked")
         assert "outpost" not in await bob.push()
         await ada.git("pull")
         await w.equal()
 
         await w.cut()
-        ours, theirs = await ada.commit("us"), await bob.commit("eu")
+        ours = await ada.commit("us")
+        theirs = await bob.commit("eu")
         await ada.push()
         assert TAKEN in await bob.push("main", "main:topic")
         assert "refs/home" not in (await bob.git("ls-remote")).out
@@ -72,7 +74,8 @@ async def test_conflicting_pushes_made_during_a_partition_can_be_merged(tmp_path
 
 async def test_rest_responses_name_the_outpost_that_served_the_request(tmp_path, capsys):
     async with world(tmp_path) as w:
-        shell, version = Terminal(w.site.url(A), w.tokens["ada"], tmp_path, capsys), w.site.service.access.refs.sum
+        shell = Terminal(w.site.url(A), w.tokens["ada"], tmp_path, capsys)
+        version = w.site.service.access.refs.sum
         for options, said in {
             "--outpost asia": "no region 'asia'; this cluster has: us, eu",
             "--outpost us": "home region of acme/web is us",
@@ -86,7 +89,8 @@ async def test_rest_responses_name_the_outpost_that_served_the_request(tmp_path,
         assert w.site.service.access.refs.sum == version
 
         await w.add_outpost()
-        near, commit = w.leader(), json.dumps({"message": "Work", "files": [{"path": "a", "content": "a"}]}).encode()
+        near = w.leader()
+        commit = json.dumps({"message": "Work", "files": [{"path": "a", "content": "a"}]}).encode()
         made = await w.call(near, "POST", f"/repos/{WEB}/commits", commit)
         assert (made.status, made.json["outcome"], made.json["outpost"], made.json["repo_id"]) == (201, "outpost", "eu", WEB)
         assert (made.headers["x-gitquorum-outpost"], "x-gitquorum-version" in made.headers) == ("eu", False)
@@ -126,9 +130,11 @@ async def test_a_node_without_a_replica_forwards_ssh_clients_to_the_outpost(tmp_
 async def test_restoring_a_backup_brings_back_conflict_refs_and_unsent_outpost_pushes(tmp_path, capsys):
     async with world(tmp_path) as w:
         await w.add_outpost()
-        ada, bob = await w.clone("ada", A), await w.clone("bob", w.leader())
+        ada = await w.clone("ada", A)
+        bob = await w.clone("bob", w.leader())
         with w.paused():
-            ours, theirs = await ada.commit("us"), await bob.commit("eu")
+            ours = await ada.commit("us")
+            theirs = await bob.commit("eu")
             await ada.push(), await bob.push()
         await w.equal()
         with w.paused():

@@ -117,7 +117,8 @@ async def test_a_revoked_credential_cannot_write_after_its_name_is_reused(tmp_pa
             made = (await token(w, "ci"), await key(w, "laptop"), *await logins(age))
             return dict(zip((f"{age}-{kind}" for kind in ("token", "key", "job", "login")), made, strict=True))
 
-        old, near = await issue("old"), w.cluster[w.leader()].service
+        old = await issue("old")
+        near = w.cluster[w.leader()].service
         await near.access.refresh()
         with w.paused():
             await w.cut()

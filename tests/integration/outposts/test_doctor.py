@@ -47,7 +47,8 @@ async def test_doctor_reports_a_stuck_backlog_until_the_cause_is_fixed(tmp_path)
     async with world(tmp_path, pack_bytes_max=200_000, pre_receive=program) as w:
         assert await findings(w) == []
         await w.add_outpost(policy="manual")
-        near, bob = w.leader(), await w.clone("bob", w.leader())
+        near = w.leader()
+        bob = await w.clone("bob", w.leader())
         limit_packs(w, near, 200_000)
         with w.paused():
             for name in "abc":
@@ -76,7 +77,9 @@ async def test_doctor_reports_a_stuck_backlog_until_the_cause_is_fixed(tmp_path)
 async def test_the_suggested_command_unblocks_a_removal_after_a_region_is_lost(tmp_path, capsys):
     async with world(tmp_path) as w:
         await w.add_outpost()
-        near, key, home = w.leader(), w.outpost().id, w.site.service
+        near = w.leader()
+        key = w.outpost().id
+        home = w.site.service
         await w.cut()
         await w.wait_for(
             lambda: report(w).problem == Reason.HOME_UNREACHABLE.sentence() and home.outposts.of(WEB)[0].report is None
@@ -94,7 +97,8 @@ async def test_the_suggested_command_unblocks_a_removal_after_a_region_is_lost(t
         assert (found.state, f"the removal of {WEB}@eu waits" in found.detail) == ("problem", True)
         command = found.fix.partition("gitquorum ")[2]
         assert shlex.split(command)[2] == key
-        shell, operator = Terminal(w.site.url(A), w.tokens["ada"], tmp_path, capsys), operator_secret(w)
+        shell = Terminal(w.site.url(A), w.tokens["ada"], tmp_path, capsys)
+        operator = operator_secret(w)
         await shell.run(command, code=1)
         await shell.run(command.replace("--no-outpost eu", "--no-outpost us"), token=operator, code=2)
         await shell.run(command, token=operator)

@@ -38,10 +38,13 @@ def refs_of(w, name):
 async def test_conflict_refs_survive_mirror_pushes_and_imports_but_can_be_deleted_by_name(tmp_path, capsys):
     async with world(tmp_path) as w:
         await w.add_outpost()
-        ada, bob = await w.clone("ada", A), await w.clone("bob", w.leader())
-        shell, lacking = Terminal(w.site.url(A), w.tokens["ada"], tmp_path, capsys), await mirror_of(ada, "lacking")
+        ada = await w.clone("ada", A)
+        bob = await w.clone("bob", w.leader())
+        shell = Terminal(w.site.url(A), w.tokens["ada"], tmp_path, capsys)
+        lacking = await mirror_of(ada, "lacking")
         kept, theirs = await conflict(w, ada, bob)
-        having, before = await mirror_of(ada, "having"), w.refs()
+        having = await mirror_of(ada, "having")
+        before = w.refs()
 
         await lacking.git("fetch", str(ada.path), "main:main", "main:new")
         await lacking.git("push", "--mirror", "--atomic")
@@ -87,10 +90,13 @@ async def test_a_mirror_push_over_ssh_keeps_conflicts(tmp_path):
     need("ssh")
     async with world(tmp_path, ssh_port=free_port_range(1), ssh_host_keys=tmp_path / "ssh.key") as w:
         await w.add_outpost()
-        ada, bob = await w.clone("ada", A), await w.clone("bob", w.leader())
+        ada = await w.clone("ada", A)
+        bob = await w.clone("bob", w.leader())
         lacking = await mirror_of(ada, "lacking")
         kept, _ = await conflict(w, ada, bob)
-        having, before, w.site.outsider = await mirror_of(ada, "having"), w.refs(), A
+        having = await mirror_of(ada, "having")
+        before = w.refs()
+        w.site.outsider = A
         await lacking.git("fetch", str(ada.path), "main:main")
         async with ssh_port(w.site) as base:
             await w.site.edit({"acme": {"members": {"ada": "write"}}})

@@ -37,7 +37,8 @@ async def test_the_home_region_rechecks_outpost_pushes_against_its_current_rules
     program.chmod(0o755)
     async with world(tmp_path, pre_receive=program) as w:
         await w.add_outpost()
-        ada, bob = await w.clone("ada", w.leader()), await w.clone("bob", w.leader())
+        ada = await w.clone("ada", w.leader())
+        bob = await w.clone("bob", w.leader())
         with w.paused():
             his = await bob.commit("bob")
             await bob.push("main:fine", "main:vetoed", "main:release")
@@ -74,7 +75,8 @@ async def test_large_files_are_copied_between_home_and_outpost_in_both_direction
             await w.wait_for(lambda node=node: not w.cluster[node].runtime.activity.files.wanted)
             assert (await w.call(node, "GET", f"/{WEB}.git/info/lfs/objects/{new}")).body == b"from the outpost"
 
-        home, voter = w.register(), w.cluster[A].runtime.cluster.catalog.wanted(WEB)[0]
+        home = w.register()
+        voter = w.cluster[A].runtime.cluster.catalog.wanted(WEB)[0]
         drop = LfsUpdate(drops=(old, new), searched=home.position.version)
         await w.cluster[voter].service.outposts._scheduler._parts.carrier.change(ChangeKind.DROP, home, lfs=drop)
         bob = await w.clone("bob", w.leader())
@@ -93,8 +95,10 @@ async def test_the_later_push_wins_regardless_of_the_order_of_reconciliation(tmp
     async with world(tmp_path, ("us", "eu", "asia")) as w:
         for region in ("eu", "asia"):
             await w.add_outpost(region, policy="last-writer-wins")
-        ada, bob = await w.clone("ada", w.leader("eu")), await w.clone("bob", w.leader("asia"))
-        hers, his = await ada.commit("eu"), await bob.commit("asia")
+        ada = await w.clone("ada", w.leader("eu"))
+        bob = await w.clone("bob", w.leader("asia"))
+        hers = await ada.commit("eu")
+        his = await bob.commit("asia")
         with w.paused("asia"):
             with w.paused("eu"):
                 await ada.push("main:a")
@@ -108,9 +112,11 @@ async def test_the_later_push_wins_regardless_of_the_order_of_reconciliation(tmp
 async def test_the_manual_policy_blocks_pushes_to_a_branch_until_its_conflict_is_merged(tmp_path, capsys):
     async with world(tmp_path) as w:
         await w.add_outpost(policy="manual")
-        ada, bob = await w.clone("ada", A), await w.clone("bob", w.leader())
+        ada = await w.clone("ada", A)
+        bob = await w.clone("bob", w.leader())
         with w.paused():
-            ours, theirs = await ada.commit("us"), await bob.commit("eu")
+            ours = await ada.commit("us")
+            theirs = await bob.commit("eu")
             await ada.push(), await bob.push()
         await w.wait_for(lambda: kept("main", theirs) in w.refs("eu") and w.idle())
         assert (w.refs()[MAIN], w.refs("eu")[MAIN]) == (ours, theirs)
@@ -125,10 +131,12 @@ async def test_the_manual_policy_blocks_pushes_to_a_branch_until_its_conflict_is
 async def test_home_and_outpost_converge_despite_ref_name_clashes_and_a_lost_reply(tmp_path):
     async with world(tmp_path) as w:
         await w.add_outpost()
-        ada, bob = await w.clone("ada", A), await w.clone("bob", w.leader())
+        ada = await w.clone("ada", A)
+        bob = await w.clone("bob", w.leader())
         await ada.push("main:x", "main:gone")
         await w.equal()
-        push, lost = Carrier.push, []
+        push = Carrier.push
+        lost = []
 
         async def losing(carrier, made, source, target, *rest):
             outcome = await push(carrier, made, source, target, *rest)
@@ -137,10 +145,12 @@ async def test_home_and_outpost_converge_despite_ref_name_clashes_and_a_lost_rep
                 return replace(outcome, kind=OutcomeKind.UNKNOWN, reason="lost")
             return outcome
 
-        many, long = [f"refs/heads/n{number}" for number in range(7)], "/".join(["l" * 200] * 5) + "l" * 9
+        many = [f"refs/heads/n{number}" for number in range(7)]
+        long = "/".join(["l" * 200] * 5) + "l" * 9
         with patch.object(reconciler, "PAGE", 3), patch.object(Carrier, "push", losing):
             with w.paused():
-                ours, theirs = await ada.commit("us"), await bob.commit("eu")
+                ours = await ada.commit("us")
+                theirs = await bob.commit("eu")
                 await ada.git("tag", "v1"), await bob.git("tag", "-am", "v1", "v1")
                 await ada.push("main:a", "v1", ":gone", "main:trunk", f"main:{long}")
                 await w.site.service.pushes.set_head(await resolved(w), "refs/heads/trunk", by=OPERATOR)
@@ -160,7 +170,8 @@ async def test_home_and_outpost_converge_despite_ref_name_clashes_and_a_lost_rep
 async def test_a_ref_refused_by_the_home_region_does_not_delay_other_refs(tmp_path):
     async with world(tmp_path) as w:
         await w.add_outpost()
-        ada, bob = await w.clone("ada", A), await w.clone("bob", w.leader())
+        ada = await w.clone("ada", A)
+        bob = await w.clone("bob", w.leader())
         push = Carrier.push
 
         async def refusing(carrier, made, *rest):
@@ -182,7 +193,9 @@ async def test_a_ref_refused_by_the_home_region_does_not_delay_other_refs(tmp_pa
 async def test_an_outpost_serves_reads_from_its_local_copy(tmp_path):
     async with world(tmp_path) as w:
         await w.add_outpost()
-        ada, bob, refs = await w.clone("ada", A), await w.clone("bob", w.leader()), f"/repos/{WEB}/refs"
+        ada = await w.clone("ada", A)
+        bob = await w.clone("bob", w.leader())
+        refs = f"/repos/{WEB}/refs"
         with w.paused():
             await ada.push("main:new")
             near = await w.call(w.leader(), "GET", refs)
@@ -210,8 +223,12 @@ async def test_an_outpost_sends_all_its_pushes_home_before_it_is_removed(tmp_pat
     """Removing an outpost loses no push unless an operator accepts the loss (H11)."""
     async with world(tmp_path, ("us", "eu", "asia")) as w:
         await w.add_outpost(), await w.add_outpost("asia")
-        home, name, near, key = w.site.service, await resolved(w), w.leader(), w.outpost().id
-        bob, service = await w.clone("bob", near), w.cluster[near].service
+        home = w.site.service
+        name = await resolved(w)
+        near = w.leader()
+        key = w.outpost().id
+        bob = await w.clone("bob", near)
+        service = w.cluster[near].service
         with pytest.raises(RecordRefused, match="remove the outposts first"):
             await home.names.delete(name, by=OPERATOR, key=None, permanent=True)
         with pytest.raises(AccessRefused):
@@ -221,7 +238,8 @@ async def test_an_outpost_sends_all_its_pushes_home_before_it_is_removed(tmp_pat
         with w.paused():
             tip = await bob.commit("eu")
             await bob.push("main:topic")
-            routed, listed = service.access.nearest(await resolved(w, near)), w.cluster[near].runtime.cluster.catalog.version
+            routed = service.access.nearest(await resolved(w, near))
+            listed = w.cluster[near].runtime.cluster.catalog.version
             assert (await home.names.delete(name, by=OPERATOR, key=None)).kind is OutcomeKind.COMMITTED
             with pytest.raises(RecordRefused, match="remove the outposts first"):
                 await home.names.purge(WEB, by=OPERATOR)

@@ -40,7 +40,8 @@ async def test_the_unsent_pushes_of_a_lost_outpost_are_kept(tmp_path, capsys, ho
         shell = OperatorTerminal(w.site, A, w.tokens["ada"], capsys)
         await w.site.service.nodes.set_placement("operator", PlacementUpdate(replicas=2))
         await w.add_outpost()
-        outpost, dead = w.outpost().id, w.leader()
+        outpost = w.outpost().id
+        dead = w.leader()
         (survivor,) = set(w.nodes("eu")) - {dead}
         bob = await w.clone("bob", dead)
         with w.paused():
@@ -74,9 +75,11 @@ async def test_the_unsent_pushes_of_a_lost_outpost_are_kept(tmp_path, capsys, ho
 async def test_a_repository_is_recovered_together_with_its_outpost(tmp_path, capsys, copy_is_left):
     async with world(tmp_path, ("us", "us", "us", "eu")) as w:
         await w.add_outpost()
-        far, outpost = w.leader(), w.outpost().id
+        far = w.leader()
+        outpost = w.outpost().id
         (dead,) = w.cluster[far].runtime.cluster.catalog.wanted(WEB)
-        shell, bob = OperatorTerminal(w.site, far, w.tokens["ada"], capsys), await w.clone("bob", far)
+        shell = OperatorTerminal(w.site, far, w.tokens["ada"], capsys)
+        bob = await w.clone("bob", far)
         sent = await bob.commit("sent")
         await bob.push()
         await w.equal()

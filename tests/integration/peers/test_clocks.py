@@ -141,7 +141,8 @@ async def test_a_jump_of_the_clock_does_not_shorten_the_grace_period_of_obsolete
         await push(cluster, C, MAIN, None, main := history(1))
         await push(cluster, C, "refs/heads/topic", None, history(1, b"topic", main[-1]))
         await cluster[C].service.writes.mark(NAME, by=Credential(), now=True)
-        packs, remover = cluster[C].store.path(str(NAME)) / "objects" / "pack", cluster[C].runtime.housekeeping.packing._removal
+        packs = cluster[C].store.path(str(NAME)) / "objects" / "pack"
+        remover = cluster[C].runtime.housekeeping.packing._removal
         await until(lambda: remover._hidden_at.get(NAME.key), 60, every_s=0.02)
         hidden = set(packs.glob("*.replaced"))
         for file in hidden:

@@ -48,7 +48,8 @@ async def test_a_pack_goes_to_a_peer_that_has_recovered_if_the_chosen_one_fails(
         peers.suspected = frozenset()
         return Staged(message.repository, to == C)
 
-    asked, peers = [], FakePeers(ask, suspected=frozenset({C}))
+    asked = []
+    peers = FakePeers(ask, suspected=frozenset({C}))
     assert await distributed(peers) == ""
     assert asked == [B, C]
 

@@ -22,7 +22,8 @@ from tests.support.in_process.insides import transfers, unanswered
 from tests.support.in_process.runtime import MAIN, NAME, A, B, C, oid, one_repository, push_to, simulated
 from tests.support.waiting import until
 
-COMMITTED, ABORTED = OutcomeKind.COMMITTED, OutcomeKind.ABORTED
+COMMITTED = OutcomeKind.COMMITTED
+ABORTED = OutcomeKind.ABORTED
 BIG = b"z" * 2_000_000
 OTHER = RefName("refs/heads/other")
 

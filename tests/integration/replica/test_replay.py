@@ -65,7 +65,8 @@ async def pushed(journal: SqliteJournal, store: DiskObjects, name: RepositoryNam
     await journal.write(CommitOp(name.key, change), at_ms=1)
     value = value.applied(change)
     await store.apply((change,), value, ())
-    things, txn = history(content=str(name).encode()), name.name
+    things = history(content=str(name).encode())
+    txn = name.name
     async with await receive(store, pack_of(*things), txn) as received:
         await received.promote()
         change = moved(value, {MAIN: things[-1].oid}, received.packs, txn)
@@ -207,7 +208,8 @@ async def test_startup_removes_locks_only_in_repositories_with_unsynced_changes(
 async def test_replay_removes_the_old_folder_if_a_name_is_reused_in_another_case(
     journal: SqliteJournal, store: DiskObjects
 ) -> None:
-    old, new = RepositoryName("alice", "Project"), RepositoryName("alice", "pROJECT")
+    old = RepositoryName("alice", "Project")
+    new = RepositoryName("alice", "pROJECT")
     value = await pushed(journal, store, old)
     await journal.mark_synced(old.key, value.position.version)
     for make in (deletion, lambda value: creation(value, new)):

@@ -78,7 +78,8 @@ async def ran(shell, line):
 
 
 async def doctor(shell):
-    node, secrets = namedtuple("Node", "url")(shell.url), type("Secrets", (), {"secret": lambda *_: shell.token})
+    node = namedtuple("Node", "url")(shell.url)
+    secrets = type("Secrets", (), {"secret": lambda *_: shell.token})
     with acting_with(secrets()):
         return await asyncio.to_thread(left_behind, {node: {"ready": True}}, every=False)
 
@@ -88,10 +89,8 @@ async def test_the_command_rest_and_the_page_show_the_same_and_change_nothing(wo
         root = await world.account("boss", admin=True)
         before = world.service.access.state
         assert by_fate((await ran(shell, "user disable bob --dry-run"))["effects"]) == BOBS
-        page, printed = (
-            await root.post("/-/admin/accounts/bob", {"do": "disable"}),
-            await shell.run("user remove bob --dry-run"),
-        )
+        page = await root.post("/-/admin/accounts/bob", {"do": "disable"})
+        printed = await shell.run("user remove bob --dry-run")
         assert all(text in words(page) and text in printed.out for texts in BOBS.values() for text in texts)
         assert "/secret" not in words(page) + printed.out
 
@@ -150,7 +149,8 @@ async def test_a_removed_name_is_hidden_and_cleaned_up_and_doctor_settles_the_re
 
 
 async def test_a_handover_on_the_page_needs_the_token_and_keeps_credentials_working(world):
-    root, path = await world.account("boss", admin=True), "/-/admin/accounts/bob"
+    root = await world.account("boss", admin=True)
+    path = "/-/admin/accounts/bob"
     form = {"do": "disable", "sure": "yes", "successor": "ada"}
     asked = await root.post(path, form)
     assert (asked.status, asked.body.count(b'name="successor"')) == (403, 1)
@@ -190,8 +190,10 @@ async def test_removing_a_group_shows_what_its_members_lose(world, capsys):
 
 @pytest.mark.parametrize("fails", [False, True])
 async def test_the_page_settles_what_an_account_creates_just_before_its_removal(world, monkeypatch, fails):
-    root, service = await world.account("boss", admin=True), world.service
-    settle, late = service.departures.settle, tokens("late", "read")["read"] | {"by": "bob/browser"}
+    root = await world.account("boss", admin=True)
+    service = world.service
+    settle = service.departures.settle
+    late = tokens("late", "read")["read"] | {"by": "bob/browser"}
 
     async def overtaken(*arguments):
         await service.access.refresh()
@@ -218,7 +220,8 @@ def places(changes):
 async def test_the_preview_lists_exactly_the_changes_that_are_made(world, capsys):
     async with terminal(world, capsys) as shell:
         line = "user disable bob --revoke --hand-over ada"
-        planned, printed = (await ran(shell, f"{line} --dry-run"))["changes"], (await shell.run(f"{line} --dry-run")).out
+        planned = (await ran(shell, f"{line} --dry-run"))["changes"]
+        printed = (await shell.run(f"{line} --dry-run")).out
         assert places(planned) == {
             ("bob", "disabled", ""),
             ("solo", "members", "ada"),
@@ -234,7 +237,8 @@ async def test_the_preview_lists_exactly_the_changes_that_are_made(world, capsys
 
 
 async def test_the_page_shows_what_a_successor_gains_before_it_hands_over(world):
-    root, path = await world.account("boss", admin=True), "/-/admin/accounts/bob"
+    root = await world.account("boss", admin=True)
+    path = "/-/admin/accounts/bob"
     form = {"do": "remove", "sure": "yes", "successor": "ada", "token": root.token}
     assert "solo: member ada: none → admin" in words(await root.post(path, form | {"previewed": ""}))
     assert world.service.access.state.user("bob")
@@ -243,7 +247,8 @@ async def test_the_page_shows_what_a_successor_gains_before_it_hands_over(world)
 
 async def test_a_dry_run_of_a_patch_lists_its_changes_and_writes_nothing(world, capsys):
     async with terminal(world, capsys) as shell:
-        patch, before = {"acme/web": {"public": True, "grants": {"bob": None}}}, world.service.access.state
+        patch = {"acme/web": {"public": True, "grants": {"bob": None}}}
+        before = world.service.access.state
         planned = (await shell.rest("PATCH", "/access?dry_run=true", patch)).body
         assert (planned["changed"], world.service.access.state) == (False, before)
         assert places(planned["changes"]) == {("acme/web", "public", ""), ("acme/web", "grants", "bob")}

@@ -28,7 +28,8 @@ async def fork(cluster: InProcessCluster, node: NodeId = B, name: RepositoryName
 
 async def test_forks_created_during_pushes_and_repacks_are_self_contained(tmp_path: Path) -> None:
     async with one_repository(disks=tmp_path, join_packs=3, replaced_packs_keep_s=0.2) as cluster:
-        things, names = history(30), [RepositoryName("ada", f"fork-{number}") for number in range(4)]
+        things = history(30)
+        names = [RepositoryName("ada", f"fork-{number}") for number in range(4)]
         await push(cluster, A, MAIN, None, things[:3])
 
         async def pushes() -> None:

@@ -48,7 +48,9 @@ def test_a_message_omits_the_packs_that_would_make_it_too_large() -> None:
 async def test_a_completed_thin_pack_is_sent_inline_only_from_level_3(tmp_path: Path) -> None:
     async with at_level_1(disks=tmp_path) as cluster:
         await cluster.create()
-        tip, carried, staged = None, set(), set()
+        tip = None
+        carried = set()
+        staged = set()
         deliver = cluster.network.rule
 
         def note(sender, to, message):
@@ -67,7 +69,8 @@ async def test_a_completed_thin_pack_is_sent_inline_only_from_level_3(tmp_path: 
                 pack = pack_of(root, new, extra=[ref_delta(base, delta)])
             else:
                 pack = pack_of(file, root, new)
-            command, tip = Command(MAIN, tip.oid if tip else ZERO_OID, new.oid), new
+            command = Command(MAIN, tip.oid if tip else ZERO_OID, new.oid)
+            tip = new
             outcome = await push_to(cluster[A].service, NAME, [command], pack)
             assert outcome.kind is OutcomeKind.COMMITTED, outcome
             sha256 = (await cluster.read(A)).needs(0).packs[-1].sha256
@@ -75,7 +78,8 @@ async def test_a_completed_thin_pack_is_sent_inline_only_from_level_3(tmp_path: 
 
         cluster.network.rule = note
         first = blob(os.urandom(MEDIUM_BYTES))
-        second, third = blob(first.content + b"a"), blob(first.content + b"b")
+        second = blob(first.content + b"a")
+        third = blob(first.content + b"b")
         assert await route_of(first) == ["stage"]
         assert await route_of(second, first) == ["stage"]
 

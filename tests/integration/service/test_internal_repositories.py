@@ -95,7 +95,9 @@ async def test_a_list_reads_no_internal_repository_for_a_client_that_is_not_an_a
     async with forwarding_site(tmp_path, (A,), replicas=1) as here:  # its list is complete, so lists use the index
         await here.create("acme/wiki", internal=True)
         await here.create("acme/web", internal=True, tokens=tokens("acme/web", "write"))
-        job, named, read = Api(here, token="acme/web-write"), AccessState.named, set()
+        job = Api(here, token="acme/web-write")
+        named = AccessState.named
+        read = set()
         monkeypatch.setattr(AccessState, "named", lambda state, name: read.add(name) or named(state, name))
         assert await names(Api(here), "/api/v3/orgs/acme/repos?type=internal") == []
         assert await names(job, "/api/v3/orgs/acme/repos?type=internal") == ["acme/web"]

@@ -29,7 +29,8 @@ def job(name="job", *, may=None, rotate=False, **limits):
 @simulated
 async def test_sessions_and_tickets_expire_together_with_their_short_lived_token():
     async with HookCluster() as world:
-        by, here = Credential.of((await world.service.edits.create_token(BOB, job(minutes=1))).secret), world.service.access
+        by = Credential.of((await world.service.edits.create_token(BOB, job(minutes=1))).secret)
+        here = world.service.access
         ticket = await here.credential(here.ticket(by, "bob/web", Right.WRITE), tickets=True)
         shown = by, ticket, here.session(here.begin_session(by))
         assert not warning(await here.require(by, Right.WRITE, "bob/web"), here.now)
@@ -63,7 +64,8 @@ def test_a_token_restricted_to_tags_cannot_shadow_a_branch():
 @simulated
 async def test_everything_stored_at_level_1_is_readable_by_older_nodes(tmp_path):
     async with at_level_1(access="tokens", hook_targets=(TARGET,)) as cluster:
-        service, key = cluster[A].service, {"key": new_key(tmp_path / "key"), "refs": [MAIN]}
+        service = cluster[A].service
+        key = {"key": new_key(tmp_path / "key"), "refs": [MAIN]}
         await service.edits.edit(OPERATOR, {"bob": {"kind": "user"}})
         for write in (
             lambda: service.edits.create_token(OPERATOR, job(minutes=1)),
@@ -120,7 +122,8 @@ async def test_a_ref_restriction_is_enforced_in_every_interface(tmp_path, capsys
         async with here.connect("bot") as connection:
             ticket = json.loads((await connection.run(f"git-lfs-authenticate {WEB}.git upload")).stdout)["header"]
         for shown in (ticket, {"Authorization": f"Bearer {token}"}):
-            app, lfs = here.site.apps[A], f"/{WEB}.git/info/lfs"
+            app = here.site.apps[A]
+            lfs = f"/{WEB}.git/info/lfs"
             headers = {"Host": "localhost", "Content-Type": "application/vnd.git-lfs+json", **shown}
             assert (await ask(app, "PUT", f"{lfs}/objects/{file_of(b'logo').sha256}", b"logo", headers)).status == 200
             assert (await ask(app, "POST", f"{lfs}/locks/verify", b"{}", headers)).status == 200

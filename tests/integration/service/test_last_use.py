@@ -18,7 +18,8 @@ from tests.support.values.ssh import public_line
 
 async def test_every_front_end_shows_the_last_use_to_admins_only(tmp_path, capsys):
     async with site(tmp_path) as web, terminal(web, capsys) as shell:
-        ada, eve = await web.account("ada"), await web.account("eve")
+        ada = await web.account("ada")
+        eve = await web.account("eve")
         keys = {"deploy": {"key": public_line()}, "spare": {"key": public_line()}}
         await web.create("ada/web", tokens=tokens("ada/web", "read", "write"), keys=keys)
         assert (await shell.rest("GET", "/repos/ada/web", token="ada/web-read")).ok

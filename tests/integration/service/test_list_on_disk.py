@@ -23,7 +23,8 @@ def is_on_disk(box):
 
 async def test_the_repository_list_on_disk_survives_restart_repair_and_rejoin(tmp_path, monkeypatch):
     cluster = InProcessCluster(disks=tmp_path, trash_days=7)
-    box, folder = cluster[A], tmp_path / A / "gitquorum/access.git"
+    box = cluster[A]
+    folder = tmp_path / A / "gitquorum/access.git"
 
     def open_disk():
         box.journal = SqliteJournal.open(tmp_path / A, node=A, cluster=cluster.config(A).cluster)
@@ -59,7 +60,8 @@ async def test_the_repository_list_on_disk_survives_restart_repair_and_rejoin(tm
         assert not (await box.runtime.integrity.examine(ACCESS_REPOSITORY.key)).found
 
         await insides.damage(box.journal, "UPDATE refs SET oid = ? WHERE name = ?", oid(7), entry_tag("acme/later"))
-        causes, set_aside = [], box.journal.set_aside
+        causes = []
+        set_aside = box.journal.set_aside
         monkeypatch.setattr(box.journal, "set_aside", lambda key, aside: causes.append(aside.cause) or set_aside(key, aside))
         other = Client(cluster, cluster.nodes[1])
         committed(await other.rename("acme/later", "acme/last"))
@@ -73,7 +75,8 @@ async def test_the_repository_list_on_disk_survives_restart_repair_and_rejoin(tm
         monkeypatch.setattr("node.protocol.recovery.snapshot.FAR", 0)
         monkeypatch.setattr("node.protocol.recovery.snapshot.REFS_PER_PAGE", 3)
         open_disk()
-        received, receive = [], box.journal.receive_list
+        received = []
+        receive = box.journal.receive_list
         monkeypatch.setattr(box.journal, "receive_list", lambda: received.append(1) or receive())
         box.store = DiskObjects(tmp_path / A, GitLimits(free_bytes_min=0))
         await box.start()

@@ -31,7 +31,10 @@ class Stored:
     """One metadata ref, without a node. ``packs`` holds what each write has stored."""
 
     def __init__(self, level=4):
-        self.level, self.tip, self.packs, self.now = level, None, [], Now.exactly(DAY_MS)
+        self.level = level
+        self.tip = None
+        self.packs = []
+        self.now = Now.exactly(DAY_MS)
 
     def write(self, edit, *, tight=False):
         builder = PackBuilder(ObjectFormat.SHA1, self.now.best_ms)
@@ -68,16 +71,21 @@ class Stored:
 def test_no_compaction_improves_a_combined_status_now_or_later(monkeypatch, seed):
     monkeypatch.setattr(retention, "HISTORY_MAX", 2)
     monkeypatch.setattr(retention, "REPOSITORY_BYTES_MAX", 0)
-    dice, log, told, dropped = random.Random(seed), Stored(), {}, False
+    dice = random.Random(seed)
+    log = Stored()
+    told = {}
+    dropped = False
     for _ in range(200):
-        commit, context = f"aa{dice.randrange(4)}", dice.choice("abAB")
+        commit = f"aa{dice.randrange(4)}"
+        context = dice.choice("abAB")
         status = log.post(commit, dice.choice(["success"] * 4 + ["pending", "failure", "error"]), context)
         told.setdefault(commit, {})[context.lower()] = status
         if dice.random() < 0.2:
             log.now = Now.exactly(log.now.best_ms + dice.choice([1, 500]) * DAY_MS)
             log.compact(log.now, crowded=dice.random() < 0.3)
         for each, contexts in told.items():
-            state, true = log.state(each), statuses.combined_state(contexts.values())
+            state = log.state(each)
+            true = statuses.combined_state(contexts.values())
             assert state == true or (state, true, each != "aa0") == ("pending", "success", True)
             dropped |= state != true
     assert dropped
@@ -128,7 +136,8 @@ def test_releases_and_assets_do_not_inherit_a_wrong_date(level):
     stored.now = Now.exactly(500 * DAY_MS)
     fast = stored.create("v1")
     stored.now = Now.exactly(DAY_MS)
-    later, edited = stored.create("v2"), stored.attach(fast, "a")
+    later = stored.create("v2")
+    edited = stored.attach(fast, "a")
     assert (later.id, edited.assets[0].id, edited.updated_ms) == (DAY_MS, DAY_MS + 1, DAY_MS + 1)
     stored.now = Now.exactly(500 * DAY_MS)
     assert stored.create("v3").id == fast.id + 1
@@ -145,7 +154,9 @@ def test_a_commit_has_a_limited_number_of_contexts(monkeypatch):
 
 def test_a_write_stores_about_as_much_at_ten_times_the_size():
     def costs(size):
-        assets, releases, log = Stored(), Stored(), Stored()
+        assets = Stored()
+        releases = Stored()
+        log = Stored()
         release = assets.create("v1", random.randbytes(5000).hex())
         for number in range(size):
             assets.attach(release, f"file-{number}")
@@ -179,7 +190,8 @@ def test_git_reaches_the_files_of_live_assets_and_deleting_frees_the_others(tmp_
             lines = {each.id: each for each in msgspec.json.Decoder(Release).decode_lines(chains.text_of(tip))}
             assert [each for each in lines.values() if not each.deleted] == created
         listed = git("rev-list", "--objects", tip.oid, cwd=tmp_path).decode().split()
-        reached, live = {word for word in listed if len(word) == 64}, {each.assets[0].sha256 for each in created}
+        reached = {word for word in listed if len(word) == 64}
+        live = {each.assets[0].sha256 for each in created}
         assert reached >= live
         return reached - live
 
@@ -209,9 +221,11 @@ def test_git_reaches_the_files_of_live_assets_and_deleting_frees_the_others(tmp_
 def test_make_latest_legacy_prefers_the_higher_version_and_then_the_later_release(tags, latest, without_it, as_draft):
     releases = []
     for now_ms, tag in enumerate(tags, 1000):
-        old, asked = Release(now_ms * 10, tag, "main", "ada", draft=True, latest_ms=UNRANKED), "legacy"
+        old = Release(now_ms * 10, tag, "main", "ada", draft=True, latest_ms=UNRANKED)
+        asked = "legacy"
         if as_draft:
-            old, asked = replace(old, latest_ms=rank_of(old, old, asked, releases, now_ms * 10)), ""
+            old = replace(old, latest_ms=rank_of(old, old, asked, releases, now_ms * 10))
+            asked = ""
         new = replace(old, draft=False, published_ms=now_ms * 10)
         releases.append(replace(new, latest_ms=rank_of(old, new, asked, releases, now_ms * 10)))
     assert latest_of(releases).tag == latest

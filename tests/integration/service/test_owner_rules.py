@@ -17,7 +17,9 @@ from node.service.write.command import Command
 from tests.support.in_process.runtime import MAIN, OPERATOR, A, InProcessCluster, oid, push_to, simulated
 from tests.support.values.access import NOW, access, group, user
 
-WEB, TOPIC, RELEASE = RepositoryName("acme", "web"), RefName("refs/heads/topic"), "refs/heads/release/1"
+WEB = RepositoryName("acme", "web")
+TOPIC = RefName("refs/heads/topic")
+RELEASE = "refs/heads/release/1"
 NEEDS_QA = "protected by the rules of acme: push needs qa"
 
 
@@ -74,7 +76,8 @@ async def test_a_push_must_satisfy_the_rules_of_the_owner_and_of_the_repository(
 async def test_only_an_admin_of_the_owner_can_move_a_repository_or_its_default_branch_away_from_the_rules():
     async with InProcessCluster(access="tokens", trash_days=7) as cluster:
         await (c := Company(cluster)).begin({"HEAD": {"push": ["qa", "admin"]}})
-        names, own = c.service.names, RepositoryName("bob", "web")
+        names = c.service.names
+        own = RepositoryName("bob", "web")
         with pytest.raises(AccessRefused, match="needs admin on acme"):
             await names.rename(await c.resolved(WEB), own, by=as_("bob"))
         await c.edit({"acme": {"writers_create": True}})

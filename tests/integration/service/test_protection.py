@@ -22,9 +22,13 @@ from tests.support.in_process.git_node import git
 from tests.support.in_process.runtime import MAIN, NAME, A, B, C, InProcessCluster, oid, push_to, simulated
 from tests.support.values.access import user
 
-COMMITTED, REJECTED = OutcomeKind.COMMITTED, OutcomeKind.REJECTED
-OPERATOR, ADA, BOB = Credential(operator=A), Credential.of("ada-all"), Credential.of("bob-all")
-TOPIC, TAG = RefName("refs/heads/topic"), RefName("refs/tags/v1")
+COMMITTED = OutcomeKind.COMMITTED
+REJECTED = OutcomeKind.REJECTED
+OPERATOR = Credential(operator=A)
+ADA = Credential.of("ada-all")
+BOB = Credential.of("bob-all")
+TOPIC = RefName("refs/heads/topic")
+TAG = RefName("refs/tags/v1")
 NAME_OF_EVE = RepositoryName("eve", "work")
 FORCE = "protected: force needs admin"
 
@@ -151,7 +155,8 @@ async def test_a_user_can_be_disabled_while_a_slow_pre_receive_hook_runs(
 ) -> None:
     """The hook must not occupy the upload slots, because changes to access records need those slots too."""
     monkeypatch.setattr("node.storage.git.receive.hook.HOOK_S", 60.0)
-    program, work = tmp_path / "judge", tmp_path / "work"
+    program = tmp_path / "judge"
+    work = tmp_path / "work"
     program.write_text("#!/bin/sh\nsleep 40\n")
     program.chmod(0o755)
     git("init", "--quiet", str(work))

@@ -30,7 +30,9 @@ class Proxy:
     """Serves one user, and connects every host to loopback."""
 
     def __init__(self):
-        self.hosts, self.port, self.tasks = [], 0, []
+        self.hosts = []
+        self.port = 0
+        self.tasks = []
         self.refusal = 0
 
     def url(self, password="p%40ss"):
@@ -137,9 +139,12 @@ async def test_a_webhook_uses_the_proxy_and_still_arrives_if_only_a_direct_conne
         with_password.append("Proxy-Authorization" in request.headers)
         return web.Response(status=204)
 
-    with_password, receivers, server = [], HttpReceivers(), RawTestServer(receive)
+    with_password = []
+    receivers = HttpReceivers()
+    server = RawTestServer(receive)
     await server.start_server(ssl=tls if scheme == "https" else None)
-    url, variable = f"{scheme}://login.test:{server.port}/private", f"{scheme.upper()}_PROXY"
+    url = f"{scheme}://login.test:{server.port}/private"
+    variable = f"{scheme.upper()}_PROXY"
     try:
         monkeypatch.setenv(variable, proxy.url())
         assert ((await receivers.post(url, {}, b"{}")).status, proxy.hosts) == (204, ["login.test"])

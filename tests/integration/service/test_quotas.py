@@ -24,7 +24,8 @@ WEB = RepositoryName("bob", "web")
 
 async def fits(world, name, branch, node=A):
     """Pushes 10 kB, and returns whether the quota allowed it."""
-    commands, pack = [Command(f"refs/heads/{branch}", oid(0), oid(1))], Random(branch).randbytes(10_000)
+    commands = [Command(f"refs/heads/{branch}", oid(0), oid(1))]
+    pack = Random(branch).randbytes(10_000)
     outcome = await push_to(world[node].service, RepositoryName.parse(name), commands, pack, by=ADA)
     assert outcome.kind is OutcomeKind.COMMITTED or "quota exceeded" in outcome.reason, outcome
     return outcome.kind is OutcomeKind.COMMITTED
@@ -87,7 +88,8 @@ async def test_a_full_repository_accepts_deletions_but_no_new_data(tmp_path, cap
         assert "[deleted]" in (await push("main:new", ":old")).err
         assert (await push(":older")).code == 0
 
-        lfs, sha256 = "/root/web.git/info/lfs/objects", file_of(b"logo").sha256
+        lfs = "/root/web.git/info/lfs/objects"
+        sha256 = file_of(b"logo").sha256
         headers = {
             "Host": "localhost",
             "Authorization": f"Bearer {shell.token}",

@@ -138,7 +138,8 @@ async def test_the_push_error_explains_that_a_repair_is_in_progress(node: Behind
 async def test_a_node_catches_up_before_receiving_a_pack_too_large_to_buffer(
     node: Behind, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    receive, received = node.store.receive, []
+    receive = node.store.receive
+    received = []
 
     async def noted(*arguments: Any, **how: Any) -> Any:
         received.append(arguments)
@@ -226,7 +227,8 @@ async def test_unresponsive_peers_delay_a_push_by_only_one_timeout_in_total() ->
 async def test_a_pack_is_buffered_up_to_a_limit_and_streamed_beyond_it(more: int) -> None:
     async with InProcessCluster() as cluster:
         await cluster.create(A)
-        store, received = cluster[A].store, []
+        store = cluster[A].store
+        received = []
         receive = store.receive
 
         async def noted(name: RepositoryName, txn: str, head: bytes, rest: object, shallow: object, **_: object) -> Any:

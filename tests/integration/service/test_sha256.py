@@ -83,8 +83,11 @@ async def test_a_sha256_repository_supports_pushes_reads_edits_and_maintenance(t
     hook.chmod(0o700)
     settings = {"pre_receive": hook, "hook_targets": (TARGET,), "bundle_bytes_min": 1, "bitmap_objects": 1, "join_packs": 3}
     async with forwarding_site(tmp_path, (A,), replicas=1, **settings) as here, terminal(here, capsys) as shell:
-        work, remote, taken = new_work(tmp_path / "work"), shell.remote(WEB), here.cluster.receiver.taken
-        first, folder = work.tip(), here.cluster[A].store.path(WEB)
+        work = new_work(tmp_path / "work")
+        remote = shell.remote(WEB)
+        taken = here.cluster.receiver.taken
+        first = work.tip()
+        folder = here.cluster[A].store.path(WEB)
         await shell.run(f"hook add native {URL} --repos '*'")
         await shell.run(f"hook add ci {URL} --repos '*' --format github")
         await shell.run(f"repo create {WEB}")
@@ -142,7 +145,9 @@ async def test_a_sha256_repository_supports_pushes_reads_edits_and_maintenance(t
         await shell.run(f"verify {WEB}")
 
         headers = {"Authorization": f"Bearer {shell.token}", "Content-Type": "application/x-git-upload-pack-request"}
-        request, headers["Git-Protocol"], found = b"0017command=bundle-uri\n00010000", "version=2", None
+        request = b"0017command=bundle-uri\n00010000"
+        headers["Git-Protocol"] = "version=2"
+        found = None
         async with asyncio.timeout(60):
             while found is None:  # the second request starts to build the bundle
                 listed = await ask(here.apps[A], "POST", f"/{WEB}.git/git-upload-pack", request, headers)
@@ -153,7 +158,8 @@ async def test_a_sha256_repository_supports_pushes_reads_edits_and_maintenance(t
         assert work.tip("FETCH_HEAD") == merged
 
         # A repository's format cannot change once chosen, and the error messages explain what to do.
-        other, key = new_work(tmp_path / "other", "sha1"), {"key": "1" * 32, "owner": "acme", "branch": "main"}
+        other = new_work(tmp_path / "other", "sha1")
+        key = {"key": "1" * 32, "owner": "acme", "branch": "main"}
         assert (await visitor.post("/-/new", key | {"name": "form", "object_format": "md5"})).status == 422
         assert (await visitor.post("/-/new", key | {"name": "form", "object_format": "sha256"})).status == 303
         assert "git init --object-format=sha256" in await visitor.reads("/acme/form")
@@ -168,7 +174,8 @@ async def test_a_sha256_repository_supports_pushes_reads_edits_and_maintenance(t
 
 async def test_a_sha256_repository_supports_import_mirror_fork_and_restore(tmp_path, capsys, monkeypatch):
     monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path / "cache"))
-    work, mirror = new_work(tmp_path / "work"), tmp_path / "mirror.git"
+    work = new_work(tmp_path / "work")
+    mirror = tmp_path / "mirror.git"
     (work.path / "large").write_text(POINTER)
     (stored := work.path / ".git/lfs/objects" / LARGE_SHA256[:2] / LARGE_SHA256[2:4]).mkdir(parents=True)
     (stored / LARGE_SHA256).write_bytes(LARGE_FILE)

@@ -37,7 +37,8 @@ async def here(tmp_path):
 @pytest.fixture
 def overtake(here, monkeypatch):
     """Applies a patch just before the next edit that reaches the node. A test fails unless that has happened."""
-    waiting, change = [], AccessEdits.change
+    waiting = []
+    change = AccessEdits.change
 
     async def overtaken(*arguments, **options):
         if waiting:
@@ -92,7 +93,8 @@ async def test_an_import_and_a_conditional_patch_are_refused(here, overtake, cap
         await shell.run(f"access import {tmp_path}/access.json --yes")
         assert (await now(here, "bob")).links == {"corp": "A"}
 
-    patch, edits = {WEB: {"protect": {"HEAD": {"push": ["bob"]}}}}, here.service.edits
+    patch = {WEB: {"protect": {"HEAD": {"push": ["bob"]}}}}
+    edits = here.service.edits
     basis = (await edits.apply(OPERATOR, patch, dry_run=True)).basis
     await here.edit({WEB: {"tokens": tokens("ci", "read"), "protect": {"refs/heads/other": {}}}})
     assert (await edits.apply(OPERATOR, patch, basis=basis)).outcome
@@ -101,7 +103,8 @@ async def test_an_import_and_a_conditional_patch_are_refused(here, overtake, cap
 
 
 async def test_the_pages_and_githubs_api_use_the_record_that_they_change(here, overtake):
-    root, page = await here.account("boss", admin=True), "/-/admin/accounts/bob"
+    root = await here.account("boss", admin=True)
+    page = "/-/admin/accounts/bob"
     sure = {"sure": "yes", "token": root.token}
     assert further_label("corp", "A").encode() in (await root.get(page)).body
     overtake(UNLINK_A)
@@ -167,7 +170,8 @@ async def test_two_cluster_admins_cannot_lock_each_other_out_at_once(lockout):
 
 
 async def test_an_edit_follows_a_repository_that_is_renamed_before_the_write(here, monkeypatch):
-    change, new_names = AccessEdits.change, ["acme/one", "acme/two"]
+    change = AccessEdits.change
+    new_names = ["acme/one", "acme/two"]
 
     async def overtaken(*arguments, **options):
         monkeypatch.setattr(AccessEdits, "change", change)

@@ -14,7 +14,8 @@ from tests.support.in_process.site import site, words
 from tests.support.in_process.terminal import terminal
 from tests.support.values.access import group, user
 
-APP, WIKI = "acme/app", "acme/app.wiki"
+APP = "acme/app"
+WIKI = "acme/app.wiki"
 
 
 @asynccontextmanager
@@ -180,7 +181,9 @@ async def test_a_node_that_stops_after_the_first_write_leaves_both_renamed(tmp_p
         raise ReadUnavailable("stopped")
 
     async with pair(tmp_path) as here:
-        names, old, new = here.service.names, RepositoryName.parse(APP), RepositoryName.parse("corp/app")
+        names = here.service.names
+        old = RepositoryName.parse(APP)
+        new = RepositoryName.parse("corp/app")
         with monkeypatch.context() as patch:
             patch.setattr(names.transitions, "finish", stopped)
             assert "stopped" in (await names.rename(old, new, by=OPERATOR)).reason

@@ -87,7 +87,8 @@ async def test_scrapes_within_one_second_share_a_response(tmp_path: Path, monkey
 
 async def test_a_hanging_disk_delays_a_scrape_only_briefly(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """A scrape waits only briefly for the disk, and then omits the disk metrics (W2)."""
-    hangs, looks = threading.Event(), []
+    hangs = threading.Event()
+    looks = []
     monkeypatch.setattr(scrapes, "hardware", lambda *_: (looks.append(1), hangs.wait(30), [])[2])
     monkeypatch.setattr(scrapes, "DISK_WAIT_S", 0.05)
     monkeypatch.setattr(scrapes, "KEEP_S", 0.0)

@@ -49,7 +49,8 @@ async def test_a_partitioned_node_reports_how_old_its_data_may_be() -> None:
     async with InProcessCluster(access="tokens") as cluster:
         cluster.network.cut = {frozenset((A, B)), frozenset((A, C))}
         await asyncio.sleep(100)
-        alone, other = figures(cluster), figures(cluster, B)
+        alone = figures(cluster)
+        other = figures(cluster, B)
         assert 95 < alone("behind_seconds") < 102
         assert 95 < alone("access_age_seconds") < 106
         assert (alone("ready", role="read"), alone("ready", role="write"), alone("peer_up")) == (1, 0, 0)
@@ -98,7 +99,8 @@ async def test_the_age_of_a_change_in_doubt_grows_until_it_is_settled() -> None:
         cluster.network.cut = {frozenset((B, A)), frozenset((B, C))}
         await asyncio.sleep(70)
         assert 69 < figures(cluster, B)("doubt_seconds") < 71
-        cluster.network.rule, cluster.network.cut = lambda sender, to, message: 0.001, set()
+        cluster.network.rule = lambda sender, to, message: 0.001
+        cluster.network.cut = set()
         await asyncio.sleep(20)
         assert figures(cluster, B)("doubt_seconds") == 0
 

@@ -41,25 +41,33 @@ def of_the_page(folder: Path, old: str, new: str, spaces: bool, file: int = 0) -
 
 def of_git(folder: Path, old: str, new: str, spaces: bool) -> list[Line]:
     """Returns the lines of ``git diff``. Like ``patch``, uses the counts in each hunk header to find the hunk's end."""
-    lines, found = iter(text_of(git("diff", "-M", *(["-w"] if spaces else []), old, new, cwd=folder)).split("\n")), []
+    lines = iter(text_of(git("diff", "-M", *(["-w"] if spaces else []), old, new, cwd=folder)).split("\n"))
+    found = []
     for head in lines:
         if hunk := re.match(r"@@ -(\d+)(?:,(\d+))? \+(\d+)(?:,(\d+))? @@", head):
-            before, after = int(hunk[1]), int(hunk[3])
+            before = int(hunk[1])
+            after = int(hunk[3])
             end = before + int(hunk[2] or 1), after + int(hunk[4] or 1)
             while (before, after) != end:
-                sign, text = (line := next(lines))[0], visible(line[1:].removesuffix("\r"))
+                sign = (line := next(lines))[0]
+                text = visible(line[1:].removesuffix("\r"))
                 if sign != "\\":
                     found.append((sign, before * (sign != "+"), after * (sign != "-"), text))
-                    before, after = before + (sign != "+"), after + (sign != "-")
+                    before = before + (sign != "+")
+                    after = after + (sign != "-")
     return found
 
 
 def compare(folder: Path, count: int, seed: int) -> Counter[str]:
     """Compares ``count`` random pairs of commits. Most pairs are close together in history, as in real use."""
-    chance, commits, seen = random.Random(seed), git("rev-list", "--all", cwd=folder).decode().split(), Counter[str]()
+    chance = random.Random(seed)
+    commits = git("rev-list", "--all", cwd=folder).decode().split()
+    seen = Counter[str]()
     for _ in range(count):
         at = chance.randrange(len(commits))
-        old, new, spaces = commits[(at + int(chance.paretovariate(0.8))) % len(commits)], commits[at], chance.random() < 0.2
+        old = commits[(at + int(chance.paretovariate(0.8))) % len(commits)]
+        new = commits[at]
+        spaces = chance.random() < 0.2
         try:
             shown = of_the_page(folder, old, new, spaces)
         except TooMuch:

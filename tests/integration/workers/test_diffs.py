@@ -26,7 +26,8 @@ LINES = [
 
 @pytest.fixture
 def folder(tmp_path: Path) -> Path:
-    chance, script = random.Random(1), []
+    chance = random.Random(1)
+    script = []
     for _ in range(60):
         script.append(b"commit refs/heads/main\ncommitter A <a@b> 1 +0000\ndata 0\n")
         for name in chance.sample(NAMES, 3):

@@ -14,7 +14,9 @@ from tests.support.in_process.git_node import git
 
 @pytest.mark.parametrize("folder", ["", "sub"])
 def test_each_folder_entry_shows_the_same_last_commit_as_git_log(tmp_path, monkeypatch, folder):
-    chance, trees, script = random.Random(1), [{f"{at}f{n}": 0 for at in ("", "sub/") for n in range(25)}], ""
+    chance = random.Random(1)
+    trees = [{f"{at}f{n}": 0 for at in ("", "sub/") for n in range(25)}]
+    script = ""
     for mark in range(1, 80):
         parents = chance.sample(range(max(1, mark - 4), mark), min(mark - 1, chance.choice((1, 2))))
         tree = {path: trees[chance.choice(parents or [0])][path] for path in trees[0]}
@@ -24,7 +26,8 @@ def test_each_folder_entry_shows_the_same_last_commit_as_git_log(tmp_path, monke
         script += "".join(f"M 644 inline {path}\ndata 2\n{value:02}\n" for path, value in trees[-1].items())
     git("init", "--bare", str(tmp_path))
     git("fast-import", cwd=tmp_path, stdin=script.encode())
-    tip, names = git("rev-parse", "main", cwd=tmp_path).decode().strip(), {"", *(f"f{n}" for n in range(25))}
+    tip = git("rev-parse", "main", cwd=tmp_path).decode().strip()
+    names = {"", *(f"f{n}" for n in range(25))}
     monkeypatch.setattr(module, "time", SimpleNamespace(monotonic=count(step=0.12).__next__))
     job = PageJob(str(tmp_path), (), tip, tip, folder, kind="files", repository="a/b")
     rounds = [module.last_commits(Git(job.folder), job, tip, names) for _ in range(12)]

@@ -27,7 +27,9 @@ def main():
         parser.error("--without works only in the simulation")
     if options.without:
         return _find_failing_seed(options.without, range(options.first, options.first + options.seeds))
-    counts, failed, began_at = Counter(), [], time.monotonic()
+    counts = Counter()
+    failed = []
+    began_at = time.monotonic()
     for seed in range(options.first, options.first + options.seeds):
         report = run(seed, real=options.real, verbose=options.trace)
         counts += report.counts

@@ -27,7 +27,9 @@ class Accidents:
         """The public keys of the nodes that are lost for good, by name."""
         self.data_lost = False
         """Whether a disk was destroyed or rolled back. If false, recovery must never ask the operator to accept data loss."""
-        self._deployment, self._ledger, self._rng = deployment, ledger, rng
+        self._deployment = deployment
+        self._ledger = ledger
+        self._rng = rng
         self._copies = {}
         self._numbers = count(1)
 
@@ -88,7 +90,8 @@ class Accidents:
         """Restores a node's data directory, or the node's whole folder, from an old copy."""
         if not (nodes := [node for node in self._witnessed() if node.id in self._copies]):
             return False
-        node, part = self._rng.choice(nodes), self._rng.choice(("data", "data", ""))
+        node = self._rng.choice(nodes)
+        part = self._rng.choice(("data", "data", ""))
         processes.kill(node)
         shutil.rmtree(node.folder / part)
         shutil.copytree(self._copies[node.id] / part, node.folder / part)
@@ -210,7 +213,8 @@ class Accidents:
         return bool(live) and self._ledger.push(self._rng.choice(sorted(live)), node or self._any_node())
 
     def rename(self):
-        live, new = self._ledger.live, f"acme/renamed-{next(self._numbers)}"
+        live = self._ledger.live
+        new = f"acme/renamed-{next(self._numbers)}"
         if not live or not self._command("repo", "rename", name := self._rng.choice(sorted(live)), new):
             return False
         live[new] = live.pop(name)
@@ -247,7 +251,8 @@ class Accidents:
         live = self._ledger.live
         if not live or not self._deployment.nodes[0].region or len(self._ready()) < len(self._deployment.nodes):
             return False
-        name, writes = self._rng.choice(sorted(live)), self._rng.choice(("always", "cut-off"))
+        name = self._rng.choice(sorted(live))
+        writes = self._rng.choice(("always", "cut-off"))
         result = self._deployment.run("repo", "edit", name, "--outpost", "eu", "--writes", writes, "--json")
         if result.code == 0:
             live[name].outposts.add(result.json["id"])

@@ -112,7 +112,8 @@ class Deployment:
         program, *arguments = shlex.split(line)
         if program != "gitquorum":
             raise Violation(f"not a gitquorum command: {line}")
-        out, err = io.StringIO(), io.StringIO()
+        out = io.StringIO()
+        err = io.StringIO()
         with redirect_stdout(out), redirect_stderr(err), patch.object(typer.main, "get_command", _parser):
             code = main(arguments)
         self._credentials = CredentialStore(self.home)  # the command may have removed the node whose key was in use

@@ -16,7 +16,8 @@ from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 @contextmanager
 def seeded_randomness(seed):
     """Replaces the sources of ``os.urandom``, ``secrets``, ``random`` and the nodes' keys."""
-    draw, state = random.Random(f"secrets {seed}").randbytes, random.getstate()
+    draw = random.Random(f"secrets {seed}").randbytes
+    state = random.getstate()
     random.seed(seed)
     try:
         with (

@@ -12,7 +12,8 @@ from node.command.local import processes
 from node.serve import serve
 
 _context = multiprocessing.get_context("forkserver")
-_start, _identify = processes.start, processes.identify
+_start = processes.start
+_identify = processes.identify
 
 
 @contextmanager

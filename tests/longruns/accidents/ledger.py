@@ -50,7 +50,8 @@ class Ledger:
 
     def push(self, name, node):
         """Returns whether the push was acknowledged. If the node does not know the repository, the client creates it."""
-        deployment, repository = self._deployment, self.live[name]
+        deployment = self._deployment
+        repository = self.live[name]
         earlier = {
             each.ref for each in self.pushes if each.repository is repository and not (each.at_outpost or each.announced)
         }
@@ -84,7 +85,8 @@ class Ledger:
 
     def audit(self, rng):
         """Checks that every push exists or was announced as lost, and that every repository accepts a new push."""
-        deployment, found = self._deployment, {}
+        deployment = self._deployment
+        found = {}
         self._wait_for_outposts()
         self._empty_trash()
         names = [each["repo_id"] for each in deployment.must("repo", "list", "--json").json]

@@ -46,14 +46,16 @@ class Machine(Box):
 
     def __init__(self, simulation, local_node):
         super().__init__(SimpleNamespace(network=simulation.network, disks=None), local_node.id)
-        self.local_node, self.pid = local_node, next(simulation.numbers)
+        self.local_node = local_node
+        self.pid = next(simulation.numbers)
         self.config = Config.from_file(local_node.config)
         self.request_log = RequestLog()
         self._simulation = simulation
         self._label = local_node.data / ".journal" / "disk"
 
     async def start(self):
-        config, network = self.config, self._simulation.network
+        config = self.config
+        network = self._simulation.network
         reset_if_requested(config.data_dir, config.private_key)
         if (known := load_nodes(config.data_dir, config.private_key)) and config.me in known.having("removed"):
             raise NodeError(f"{config.me} was removed from its cluster")

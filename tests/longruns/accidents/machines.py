@@ -40,8 +40,11 @@ class Service(ClusterNode):
 class Machines(Deployment):
     def __init__(self, home):
         super().__init__(home)
-        self._members, self._all, self._stores = [], [], {}
-        self._port, self._here = 0, None
+        self._members = []
+        self._all = []
+        self._stores = {}
+        self._port = 0
+        self._here = None
 
     @contextmanager
     def with_systemd(self):

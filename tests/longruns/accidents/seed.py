@@ -107,7 +107,9 @@ def run(seed, *, real=False, verbose=False):
 
 class Seed:
     def __init__(self, deployment, rng, counts):
-        self._deployment, self._rng, self._counts = deployment, rng, counts
+        self._deployment = deployment
+        self._rng = rng
+        self._counts = counts
         self._ledger = Ledger(deployment)
         self._accidents = Accidents(deployment, self._ledger, rng)
 
@@ -123,7 +125,9 @@ class Seed:
 
     def _found(self, port):
         """Starts a cluster and backs up one node's folder. Most cluster layouts also get a predefined first accident."""
-        deployment, rng, accidents = self._deployment, self._rng, self._accidents
+        deployment = self._deployment
+        rng = self._rng
+        accidents = self._accidents
         deployment.found(port, *rng.choice(MACHINES if isinstance(deployment, Machines) else CLUSTERS))
         for name in ("acme/web", "acme/api", "acme/docs")[: rng.randint(2, 3)]:
             self._ledger.create(name, rng.choice(deployment.nodes))
@@ -150,7 +154,8 @@ class Seed:
 
     def _follow_advice(self):
         """Repeatedly runs ``doctor`` and its suggested commands, until no problem is reported."""
-        steps, advised_at = 0, time.monotonic()
+        steps = 0
+        advised_at = time.monotonic()
         time.sleep(2.0)
         while (result := self._deployment.doctor(self._rng)).code:
             problems = [each for each in result.json if each["state"] == "problem"]
@@ -160,7 +165,8 @@ class Seed:
             taken = [step for each in problems for step in each["elsewhere"] if self._deployment.take(step)]
             self._counts.update(["advice: on another machine"] * len(taken))
             if taken or any([self._follow(each) for each in problems]):  # noqa: C419 - every finding is followed
-                steps, advised_at = steps + 1, time.monotonic()
+                steps = steps + 1
+                advised_at = time.monotonic()
             if steps > STEPS_MAX or time.monotonic() - advised_at > PATIENCE_S:
                 raise Violation(f"doctor's advice does not help: {'; '.join(each['detail'] for each in problems)}")
             time.sleep(min(10.0, 1.0 + (time.monotonic() - advised_at) / 2))

@@ -226,7 +226,9 @@ class _Socket:
     """The part of a socket that ``http.client`` uses. It carries one request to a simulated node."""
 
     def __init__(self, simulation, address, timeout=None, *_, **__):
-        self._simulation, self._url, self._timeout_s = simulation, "http://{}:{}".format(*address), timeout
+        self._simulation = simulation
+        self._url = "http://{}:{}".format(*address)
+        self._timeout_s = timeout
         self._sent = bytearray()
         simulation.listener(self._url)
 
@@ -236,8 +238,10 @@ class _Socket:
     def makefile(self, _mode):
         (parser := h11.Connection(h11.SERVER, len(self._sent))).receive_data(self._sent)
         request, *pieces = takewhile(lambda event: type(event) is not h11.EndOfMessage, iter(parser.next_event, h11.NEED_DATA))
-        simulation, body = self._simulation, b"".join(piece.data for piece in pieces)
-        method, target = request.method.decode(), request.target.decode()
+        simulation = self._simulation
+        body = b"".join(piece.data for piece in pieces)
+        method = request.method.decode()
+        target = request.target.decode()
         headers = [(name.decode(), value.decode("latin-1")) for name, value in request.headers]
         answering = simulation.answer(simulation.listener(self._url), method, target, body, headers)
         answer = simulation.loop.run_until_complete(asyncio.wait_for(answering, self._timeout_s))
@@ -276,7 +280,10 @@ class _Forwarded:
     """The part of ``aiohttp.ClientResponse`` that forwarding uses."""
 
     def __init__(self, answer):
-        self.status, self.headers, self.content, self._body = answer.status, answer.headers, self, answer.body
+        self.status = answer.status
+        self.headers = answer.headers
+        self.content = self
+        self._body = answer.body
         self.raw_headers = [(name.encode(), value.encode("latin-1")) for name, value in answer.headers.items()]
 
     async def iter_any(self):
@@ -302,7 +309,8 @@ class _Serving:
 @cache
 def _application():
     """Builds one web application for all nodes, because building it takes longer than most simulated runs."""
-    service, config = _Serving("service"), _Serving("config")
+    service = _Serving("service")
+    config = _Serving("config")
     return create_app(
         service,
         config,

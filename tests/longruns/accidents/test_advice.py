@@ -25,7 +25,9 @@ class Operator:
     """A simulated cluster with one repository that has one push."""
 
     def __init__(self, deployment, simulation):
-        self.deployment, self.simulation, self.ledger = deployment, simulation, Ledger(deployment)
+        self.deployment = deployment
+        self.simulation = simulation
+        self.ledger = Ledger(deployment)
         self.accidents = Accidents(deployment, self.ledger, random.Random(0))
 
     def up(self, *options):
@@ -112,7 +114,8 @@ def test_doctor_prefers_starting_a_stopped_node_to_accepting_data_loss(operator)
     for node in (first, second):
         processes.kill(node)
     shutil.rmtree(first.data)
-    began_at, started = time.monotonic(), operator.deployment.run("start", first.id)
+    began_at = time.monotonic()
+    started = operator.deployment.run("start", first.id)
     assert (started.code, "it needs 2 other members with their data" in started.err) == (Exit.UNAVAILABLE, True)
     rejoined = operator.deployment.run("rejoin", "--node", first.id, "--from", second.id, "--accept-loss", "--yes")
     assert (rejoined.code, "it waits for node-2" in rejoined.err) == (Exit.UNAVAILABLE, True)
@@ -138,7 +141,8 @@ def test_a_two_voter_outpost_recovers_from_a_lost_disk_without_data_loss(operato
 
 def test_a_repository_resumes_from_the_newest_copy_after_all_voters_are_rolled_back(operator):
     operator.up("--regions", "us:3,eu:2")
-    deployment, nodes = operator.deployment, operator.deployment.nodes[-2:]
+    deployment = operator.deployment
+    nodes = operator.deployment.nodes[-2:]
     outpost = deployment.must("repo", "edit", WEB, "--outpost", "eu", "--writes", "always", "--json").json["id"]
     deployment.must("link", "cut")
     for node in nodes:

@@ -28,17 +28,23 @@ WRITES_BETWEEN = 3
 
 class Writers:
     def __init__(self, cluster, name, http):
-        self.cluster, self.name, self.http = cluster, name, http
+        self.cluster = cluster
+        self.name = name
+        self.http = http
         self.stop = threading.Event()
-        self.acknowledged, self.unknown, self.statuses = [], [], []
+        self.acknowledged = []
+        self.unknown = []
+        self.statuses = []
 
     def send(self, method, path, body=None, headers=None):
         """Sends a request to a random node. The status is 0 if the request was not sent, and 1 if there was no response."""
         try:
             answer = self.http.request(method, self.cluster.url(random.choice(NODES)) + path, json=body, headers=headers)
-            status, shown = answer.status, answer.json()
+            status = answer.status
+            shown = answer.json()
         except urllib3.exceptions.HTTPError as error:
-            status, shown = int(not isinstance(error, urllib3.exceptions.NewConnectionError)), None
+            status = int(not isinstance(error, urllib3.exceptions.NewConnectionError))
+            shown = None
         assert status in (0, 1, 200, 201, 202, 409, 503, 504), shown
         self.statuses.append(status)
         time.sleep(0 if status in (200, 201) else random.uniform(0, 0.2))
@@ -55,7 +61,8 @@ class Writers:
             status, old = self.send("GET", f"{repo}/contents/n?ref={ref['object']['sha']}")
             if status != 200:
                 continue
-            value, label = str(int(b64decode(old["content"])) + 1), f"{writer}-{attempt}"
+            value = str(int(b64decode(old["content"])) + 1)
+            label = f"{writer}-{attempt}"
             if writer % 2:
                 status, _ = self.send("PUT", f"{repo}/contents/n", file(value, sha=old["sha"], message=label))
             else:

@@ -22,9 +22,11 @@ REPOSITORIES = [NAME.key, *(RepoId(f"{NAME.key}-{number}") for number in range(1
 
 async def promises(node: Subject, told: RecordedEvents) -> list[str]:
     """Reports an error if an acknowledged operation is missing, or if an aborted operation took effect."""
-    journal, wrong = node.journal, []
+    journal = node.journal
+    wrong = []
     replica = await node.replica()
-    record, register = replica.voter.record, replica.applied_register
+    record = replica.voter.record
+    register = replica.applied_register
     pushed: dict[str, str] = {}
     for message in told:
         match message["kind"]:

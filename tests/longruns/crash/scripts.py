@@ -32,7 +32,8 @@ from tests.support.values.git import LARGE_BYTES, MEDIUM_BYTES, git
 SMALL_BYTES = 2_000
 
 PUSHES_MAX = 6
-ALONE, THREE = (A,), (A, B, C)
+ALONE = (A,)
+THREE = (A, B, C)
 
 Step = Callable[["Script", Subject], Awaitable[bool]]
 
@@ -177,7 +178,8 @@ async def _remove_obsolete(node: Subject) -> None:
 
 async def _join(script: Script, node: Subject) -> bool:
     """Repacks (K2, K5) and removes the obsolete packs (K4). If a restart left a repack in doubt, may complete that one."""
-    replica, (joining, _) = await node.replica(), packing_parts(node.runtime)
+    replica = await node.replica()
+    joining, _ = packing_parts(node.runtime)
     try:
         if len(replica.register.packs) > 1:
             with suppress(NotReplaced):

@@ -18,12 +18,16 @@ from dataclasses import dataclass
 
 PR_SET_NO_NEW_PRIVS = 38
 NR_SECCOMP = 317
-NR_PIDFD_OPEN, NR_PIDFD_GETFD = 434, 438
+NR_PIDFD_OPEN = 434
+NR_PIDFD_GETFD = 438
 SET_MODE_FILTER = 1
-FLAG_NEW_LISTENER, FLAG_WAIT_KILLABLE_RECV = 1 << 3, 1 << 5
-RET_ALLOW, RET_USER_NOTIF = 0x7FFF0000, 0x7FC00000
+FLAG_NEW_LISTENER = 1 << 3
+FLAG_WAIT_KILLABLE_RECV = 1 << 5
+RET_ALLOW = 0x7FFF0000
+RET_USER_NOTIF = 0x7FC00000
 AUDIT_ARCH_X86_64 = 0xC000003E
-IOCTL_RECEIVE, IOCTL_SEND = 0xC0502100, 0xC0182101
+IOCTL_RECEIVE = 0xC0502100
+IOCTL_SEND = 0xC0182101
 RESPONSE_CONTINUE = 1
 O_CREAT = 0o100
 
@@ -164,7 +168,10 @@ def _answer(listener: int, response: bytes) -> None:
 
 def _program(numbers: Collection[int]) -> bytes:
     """Builds a classic BPF filter over ``struct seccomp_data``. It checks the architecture, the call number and O_CREAT."""
-    load, equal, bits, give = 0x20, 0x15, 0x45, 0x06
+    load = 0x20
+    equal = 0x15
+    bits = 0x45
+    give = 0x06
     plain = [number for number in numbers if number not in OPEN_FLAGS_AT]
     lines: list[tuple[int, int, int, int]] = [
         (load, 0, 0, 4),

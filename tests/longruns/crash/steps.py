@@ -243,7 +243,8 @@ def run_script(script: Script, kinds: tuple[str, ...], share: tuple[int, int], f
     place = Place(script, folder)
     points = points_of(place)
     for kind in kinds:
-        began, report = time.monotonic(), Report(script.name, kind)
+        began = time.monotonic()
+        report = Report(script.name, kind)
         for fault in spread(faults(kind, points), share):
             place.strike(fault, report)
             if kind == "eio" and fault.call in watch.SYNCS:

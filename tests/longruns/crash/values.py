@@ -19,7 +19,9 @@ from node.protocol.model.register import Register
 from node.storage.git.packs.packfile import describe
 from tests.support.values.git import Thing, git, history, pack_of
 
-A, B, C = NodeId("node-1"), NodeId("node-2"), NodeId("node-3")
+A = NodeId("node-1")
+B = NodeId("node-2")
+C = NodeId("node-3")
 NAME = RepositoryName("alice", "project")
 MAIN = RefName("refs/heads/main")
 

@@ -141,7 +141,8 @@ class Lost:
     def see(self, call: Call) -> None:
         """Tracks which pages of this file are rewritten or synced after the failed fsync."""
         place = f"/proc/{call.pid}/fd/{call.args[0]}"
-        mine, there = os.fstat(self.descriptor), os.stat(place)
+        mine = os.fstat(self.descriptor)
+        there = os.stat(place)
         if (mine.st_dev, mine.st_ino) != (there.st_dev, there.st_ino):
             return
         if call.name in SYNCS:
@@ -159,7 +160,8 @@ class Lost:
         now = _content(self.descriptor)
         gone = 0
         for at in range(0, len(now), PAGE):
-            there, failed = now[at : at + PAGE], self.at_failure[at : at + PAGE]
+            there = now[at : at + PAGE]
+            failed = self.at_failure[at : at + PAGE]
             saved = self.before[at : at + PAGE].ljust(len(there), b"\0")
             if there == failed and there != saved and at // PAGE not in self.saved:
                 os.pwrite(self.descriptor, saved, at)

@@ -35,7 +35,8 @@ class Release:
     """Simulates the pods of a release. Pod n listens on 127.0.0.1n."""
 
     def __init__(self, stack, *settings):
-        self.stack, self.port = stack, base_port()
+        self.stack = stack
+        self.port = base_port()
         self.processes = {}
         self.folder = Path(stack.enter_context(tempfile.TemporaryDirectory()))
         self.options = [CHART, "-n", "dev", "-f", self.folder / "git-helm/values.json", *(f"--set={s}" for s in settings)]

@@ -33,18 +33,23 @@ WATCH_S = 8.0
 
 class Release:
     def __init__(self, plane, helm_options):
-        self.plane, self.helm_options = plane, helm_options
+        self.plane = plane
+        self.helm_options = helm_options
         self.broken = lambda pod: False
-        self.restarted, self.most_down = [], 0
-        self._uids, self._created_at = {}, {}
-        self._updater, self._updater_uid = None, None
+        self.restarted = []
+        self.most_down = 0
+        self._uids = {}
+        self._created_at = {}
+        self._updater = None
+        self._updater_uid = None
         self._done = plane.folder / "done"
         plane.run(*GITQUORUM, "init", "--helm", "dev/git")
 
     def helm(self, chart, *settings):
         """Installs or upgrades the release. If the chart asks for a preparatory command, runs that command and retries."""
         options = ("-f", "git-helm/values.json", *(f"--set={each}" for each in settings), *self.helm_options)
-        self.restarted, self.most_down = [], 0
+        self.restarted = []
+        self.most_down = 0
         with tempfile.TemporaryDirectory() as copy:
             template = shutil.copytree(chart, Path(copy, "chart")) / "templates/statefulset.yaml"
             template.write_text(template.read_text().replace("minReadySeconds: 10", f"minReadySeconds: {MIN_READY_S}"))
@@ -82,7 +87,8 @@ class Release:
         self._run_updater(next((each for each in pods if each["metadata"]["name"].startswith("git-updater-")), None))
         ready = []
         for pod in (each for each in pods if each["metadata"]["name"] in NAMES):
-            name, uid = pod["metadata"]["name"], pod["metadata"]["uid"]
+            name = pod["metadata"]["name"]
+            uid = pod["metadata"]["uid"]
             if self._uids.get(name) != uid:
                 self.restarted += [name] if name in self._uids else []
                 self._uids[name], self._created_at[name] = uid, time.monotonic()
@@ -105,10 +111,12 @@ class Release:
         if self._updater:
             self._updater.terminate()
             assert self._updater.wait(30) == 0
-        self._updater, self._updater_uid = None, uid
+        self._updater = None
+        self._updater_uid = uid
         self._done.unlink(missing_ok=True)
         if pod:
-            folder, container = self.plane.folder, pod["spec"]["containers"][0]
+            folder = self.plane.folder
+            container = pod["spec"]["containers"][0]
             (folder / "token").write_text(self.plane.run("kubectl", "create", "token", pod["spec"]["serviceAccountName"]).out)
             (folder / "namespace").write_text("dev")
             (folder / "ca.crt").write_bytes((folder / "ca.pem").read_bytes())

@@ -21,9 +21,11 @@ CONTROLLERS = "statefulset,disruption,serviceaccount,garbagecollector,deployment
 class ControlPlane:
     def __init__(self, stack, folder):
         """Starts the processes. They end when ``stack`` closes."""
-        self.stack, self.folder = stack, folder
+        self.stack = stack
+        self.folder = folder
         self._processes = {}
-        self.port, self._token = free_port_range(3), secrets.token_hex()
+        self.port = free_port_range(3)
+        self._token = secrets.token_hex()
         authority.create(folder)
         authority.issue(folder, ["127.0.0.1"])
         (folder / "tokens.csv").write_text(f"{self._token},admin,admin,system:masters\n")

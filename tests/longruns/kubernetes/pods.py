@@ -26,7 +26,8 @@ def run(*command, **options):
 def build(stack, source, version):
     engine = find()
     assert not isinstance(engine, str), engine
-    base, tag = engine.python_image, f"{IMAGE}:{version}"
+    base = engine.python_image
+    tag = f"{IMAGE}:{version}"
     run("docker", "build", "--quiet", "--build-arg", f"BASE_IMAGE={base}", "--tag", tag, source, stdout=subprocess.DEVNULL)
     stack.callback(run, "docker", "rmi", "--no-prune", tag, stdout=subprocess.DEVNULL)
     return tag
@@ -36,8 +37,10 @@ def main():
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--dns", type=int, nargs="+", default=[30, 60], metavar="SECONDS", help="how long DNS is cached")
     parser.add_argument("--only", choices=SCENARIOS, help="one scenario instead of both")
-    options, began_at = parser.parse_args(), time.monotonic()
-    results, state = Path(tempfile.mkdtemp(prefix="pods-logs-")), tempfile.mkdtemp(prefix="pods-")
+    options = parser.parse_args()
+    began_at = time.monotonic()
+    results = Path(tempfile.mkdtemp(prefix="pods-logs-"))
+    state = tempfile.mkdtemp(prefix="pods-")
     with ExitStack() as stack:
         old = Path(stack.enter_context(tempfile.TemporaryDirectory()))
         run("sh", "-c", f"git archive {OLD_COMMIT} | tar -xC {old}", cwd=ROOT)

@@ -18,11 +18,13 @@ PUSH_S = 90.0
 
 class Pushers:
     def __init__(self, folder, environment, token):
-        self._folder, self.step = folder, ""
+        self._folder = folder
+        self.step = ""
         self.acknowledged, self.failed = defaultdict(list), defaultdict(list)
         """By the step in which the push began: the tags with their commits, and git's messages."""
         self.slowest_s = defaultdict(float)
-        self.https, self.ssh = f"https://ada:{token}@git.example.org/ada/demo.git", "git@git.example.org:ada/demo.git"
+        self.https = f"https://ada:{token}@git.example.org/ada/demo.git"
+        self.ssh = "git@git.example.org:ada/demo.git"
         ssh = f"ssh -F /dev/null -i {folder}/id -o UserKnownHostsFile={folder}/known -o StrictHostKeyChecking=accept-new"
         self._environment = environment | {"GIT_SSL_CAINFO": f"{folder}/git-helm/keys/ca.pem", "GIT_SSH_COMMAND": ssh}
 
@@ -32,7 +34,8 @@ class Pushers:
 
     @contextmanager
     def running(self):
-        stop, clients = threading.Event(), {"https-1": self.https, "https-2": self.https, "ssh": self.ssh}
+        stop = threading.Event()
+        clients = {"https-1": self.https, "https-2": self.https, "ssh": self.ssh}
         threads = [threading.Thread(target=self._push, args=(*client, stop)) for client in clients.items()]
         for thread in threads:
             thread.start()
@@ -56,7 +59,8 @@ class Pushers:
         for number in count():
             if stop.wait(PAUSE_S):
                 return
-            tag, step = f"refs/tags/{client}-{number}", self.step
+            tag = f"refs/tags/{client}-{number}"
+            step = self.step
             self.git("-C", client, "commit", "--quiet", "--allow-empty", "--message", tag)
             commit = self.git("-C", client, "rev-parse", "HEAD").out.strip()
             try:

@@ -54,7 +54,8 @@ class Release:
     """An operator's terminal, in a folder with the chart."""
 
     def __init__(self, folder, log):
-        self.folder, self._log = folder, log
+        self.folder = folder
+        self._log = log
         (folder / "bin").mkdir()
         self.environment = {**os.environ, "PATH": f"{folder}/bin:{os.environ['PATH']}"}
 
@@ -140,7 +141,8 @@ def finalize(release):
 
 
 def restart(release):
-    before, (_, (command, follow_log)) = release.addresses(), blocks("Updates")
+    before = release.addresses()
+    _, (command, follow_log) = blocks("Updates")
     release.shell(command)
     release.await_ready(3, before.values())
     assert release.shell(f"timeout 10 {follow_log}", ok=False).count("restarting") == 3
@@ -183,7 +185,8 @@ def grow_again(release):
 
 def lose_volume(release):
     """The only step that is not planned. The machine lives on, so recovery.md's first command is left out."""
-    address, volume = release.addresses()["git-2"], release.get("pvc/data-git-2")["spec"]["volumeName"]
+    address = release.addresses()["git-2"]
+    volume = release.get("pvc/data-git-2")["spec"]["volumeName"]
     ((_, delete, _),) = (each for each in blocks("Replace a dead machine", "recovery") if each[0].startswith("kubectl"))
     release.shell(delete)
     release.await_ready(4, [address])

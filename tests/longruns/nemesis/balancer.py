@@ -133,7 +133,8 @@ class Frontend(Link):
     async def _answer_push(
         self, posts: list[Post], node: int, back: asyncio.StreamReader, client: asyncio.StreamWriter
     ) -> None:
-        rng, at = self.balancer.rng, len(posts)
+        rng = self.balancer.rng
+        at = len(posts)
         drop = None if posts else self.balancer.drop
         posts.append(Post(node))
         if drop is Drop.IN_FLIGHT:

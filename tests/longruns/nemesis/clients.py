@@ -144,7 +144,8 @@ class Client:
         if self._pushes % 2 == 0 and (problem := await self._list_refs(node, repository)):
             told = ParsedResponse(Outcome.UNSENT, f"the refs were not listed: {problem}")
             return self._recorder.add(self.name, Kind.PUSH, repository, node, start, told, "raw", updates)
-        path, headers = f"/{repository}.git/git-receive-pack", {"Content-Type": PUSH_TYPE}
+        path = f"/{repository}.git/git-receive-pack"
+        headers = {"Content-Type": PUSH_TYPE}
         return await self._do(
             Kind.PUSH, repository, node, "POST", path, _of_push, via="raw", updates=updates, data=body, headers=headers
         )

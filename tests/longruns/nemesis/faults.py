@@ -133,7 +133,8 @@ def dies_at(point: FaultPoint) -> Act:
 
     async def act(scene: Scene) -> int:
         scene.victims.add(number := scene.rng.choice(scene.cluster.at_home))
-        cluster, node = scene.cluster, scene.cluster.nodes[number]
+        cluster = scene.cluster
+        node = scene.cluster.nodes[number]
         said = f"fault {point.value} fired"
         before = node.log().count(said)
         await cluster.kill(number)
@@ -218,7 +219,8 @@ async def restore(scene: Scene) -> int:
     await cluster.kill(number)
     await asyncio.to_thread(cluster.keep_copy, number)
     await cluster.start(number)
-    before, had = await cluster.incarnation(number), await cluster.versions(number)
+    before = await cluster.incarnation(number)
+    had = await cluster.versions(number)
     await scene.hold(4.0, 10.0)
     has = await cluster.versions(number)
     await cluster.kill(number)
@@ -236,8 +238,10 @@ async def vanish(scene: Scene) -> int:
         return 0
     cluster = scene.cluster
     part = scene.rng.choice(("", ".journal"))
-    copied, killed = scene.rng.random() < 0.5, scene.rng.random() < 0.3
-    before, had = await cluster.incarnation(number), await cluster.versions(number)
+    copied = scene.rng.random() < 0.5
+    killed = scene.rng.random() < 0.3
+    before = await cluster.incarnation(number)
+    had = await cluster.versions(number)
     if copied:
         await asyncio.to_thread(cluster.copy_running, number)
         await scene.hold(1.0, 4.0)

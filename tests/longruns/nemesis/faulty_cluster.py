@@ -51,9 +51,12 @@ MAINTENANCE = {
 }
 """Settings that make nodes constantly repack, delete packs and build bitmaps. History counts as old after only 17 s."""
 
-NODES, PLACED_NODES = (1, 2, 3), (1, 2, 3, 4, 5)
+NODES = (1, 2, 3)
+PLACED_NODES = (1, 2, 3, 4, 5)
 REPLICAS = 3
-HOME, FAR, FAR_NODES = "us", "eu", 3
+HOME = "us"
+FAR = "eu"
+FAR_NODES = 3
 NUMBERS_MAX = 60
 """The maximum number of nodes in one run, including removed ones. Each node reserves a dozen ports."""
 RECENT = 10
@@ -249,7 +252,8 @@ class FaultyCluster:
         settings = read_toml(node.place.config)
         for name in ("replicas", "trash_days"):  # either setting would enable the repository list and the node list
             settings.pop(name, None)
-        port, password = self.network.link(node.name, BROKER).port, self.passwords[node.name]
+        port = self.network.link(node.name, BROKER).port
+        password = self.passwords[node.name]
         settings |= {
             "transport": "amqp",
             "amqp_url": f"amqp://{quote(node.name)}:{password}@127.0.0.1:{port}/{quote(VHOST, safe='')}",
@@ -262,7 +266,8 @@ class FaultyCluster:
 
     async def new_machine(self) -> Node:
         """Starts a node that is not in the cluster's node list yet."""
-        number, first = len(self.nodes) + 1, self.nodes[1].place
+        number = len(self.nodes) + 1
+        first = self.nodes[1].place
         place = self._home.local_node(f"node-{number}", free_port_range(1))
         node = self.nodes[number] = Node(number, place, make_files(place))
         shared_keys.complete((first.folder, place.folder))
@@ -444,7 +449,8 @@ class FaultyCluster:
         """Polls the nodes' metrics to update ``delegated``. A node may be killed between polls, so this is a lower bound."""
 
         async def count(node: Node, session: aiohttp.ClientSession) -> None:
-            process, url = node.process, f"http://127.0.0.1:{node.place.metrics_port}/metrics"
+            process = node.process
+            url = f"http://127.0.0.1:{node.place.metrics_port}/metrics"
             with suppress(aiohttp.ClientError, TimeoutError, OSError):
                 async with session.get(url, raise_for_status=True) as answer:
                     found = DELEGATED.findall(await answer.text())
@@ -538,7 +544,8 @@ class FaultyCluster:
 
     def vanish(self, number: int, part: str, *, copied: bool) -> None:
         """Deletes ``part`` (or all) of a running node's data directory. If ``copied`` is true, the saved copy replaces it."""
-        data, kept = self.nodes[number].place.data, self.folder / f"kept-{number}"
+        data = self.nodes[number].place.data
+        kept = self.folder / f"kept-{number}"
         for path in [data / part] if part else list(data.iterdir()):
             if path.is_dir():
                 shutil.rmtree(path, ignore_errors=True)  # the node may still be writing to this folder

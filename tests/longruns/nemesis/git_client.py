@@ -85,7 +85,8 @@ class GitClient:
         new = old and await self.commit(repository, old)
         if not new or node not in self._urls:
             return None
-        url, start = await self.url(node, repository), self._recorder.now()
+        url = await self.url(node, repository)
+        start = self._recorder.now()
         lease = f"--force-with-lease={ref}:{'' if old == ZERO else old}"
         told = told_by_git(*await self.git(repository, "push", "--porcelain", lease, url, f"{new}:{ref}"))
         return self._recorder.add(
@@ -94,7 +95,8 @@ class GitClient:
 
     async def commit(self, repository: str, old: str) -> str:
         self._count += 1
-        text, tree = f"{self.name} {self._count} {self._folder}", format_of(repository).empty_tree
+        text = f"{self.name} {self._count} {self._folder}"
+        tree = format_of(repository).empty_tree
         if self._count % LARGE_EVERY == 0:
             rng = Random(f"{self.name} {self._count}")
             blob = await self._oid(repository, "hash-object", "-w", "--stdin", stdin=rng.randbytes(rng.randrange(*LARGE_BYTES)))

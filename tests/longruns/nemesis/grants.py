@@ -31,14 +31,18 @@ WAYS = {
     "rights/many": ("grants", "rights/many", True),
     "crowd": ("members", "crowd/web", True),
 }
-ACCOUNTS, IDLE_ACCOUNTS, PER_REQUEST = 600, 150, 50
+ACCOUNTS = 600
+IDLE_ACCOUNTS = 150
+PER_REQUEST = 50
 CHANGERS_PER_WAY = 2
 TIMEOUT_S = 10.0
 
 
 class Grants:
     def __init__(self, cluster: FaultyCluster, recorder: Recorder, seed: int) -> None:
-        self._cluster, self._recorder, self._rng = cluster, recorder, Random(f"{seed} grants")
+        self._cluster = cluster
+        self._recorder = recorder
+        self._rng = Random(f"{seed} grants")
         self._unused = [f"guest-{number}" for number in range(ACCOUNTS)]
         self._repositories: dict[str, str] = {}
         """The repository of each account that has been used."""
@@ -47,7 +51,8 @@ class Grants:
         self._outcomes = Counter[str]()
 
     async def prepare(self) -> None:
-        insist, idle = self._cluster.insist, [f"idle-{number}" for number in range(IDLE_ACCOUNTS)]
+        insist = self._cluster.insist
+        idle = [f"idle-{number}" for number in range(IDLE_ACCOUNTS)]
         names = [*self._unused, *idle]
         for first in range(0, len(names), PER_REQUEST):
             await insist("PATCH", "/access", {name: user(name) for name in names[first : first + PER_REQUEST]})
@@ -86,7 +91,8 @@ class Grants:
     async def _keep_changing(self, session: aiohttp.ClientSession, record: str, until: asyncio.Event, pace: float) -> None:
         field, repository, _ = WAYS[record]
         while self._unused and not until.is_set():
-            account, is_certain = self._unused.pop(), True
+            account = self._unused.pop()
+            is_certain = True
             changes = self._changes[account] = []
             self._repositories[account] = repository
             while is_certain and not until.is_set():
@@ -109,7 +115,8 @@ class Grants:
                 await asyncio.sleep(pace * 0.25)
 
     async def _send(self, session: aiohttp.ClientSession, patch: Mapping[str, Any]) -> Outcome:
-        url, outcome = self._cluster.urls[self._rng.choice(self._cluster.members)], Outcome.UNKNOWN
+        url = self._cluster.urls[self._rng.choice(self._cluster.members)]
+        outcome = Outcome.UNKNOWN
         try:
             async with session.patch(f"{url}/access", json=patch, headers=self._cluster.authorization) as answer:
                 if answer.status == 200:
@@ -128,7 +135,8 @@ class Grants:
     async def _probe(self, session: aiohttp.ClientSession, account: str, node: int) -> bool:
         """Records whether the node allows a read, and returns whether it has decided. A node that is cut off serves a local
         read. A local 404 may also mean that the node lacks the repository, so a linearizable read must confirm it."""
-        url, start = f"{self._cluster.nodes[node].url}/repos/{self._repositories[account]}/refs", self._recorder.now()
+        url = f"{self._cluster.nodes[node].url}/repos/{self._repositories[account]}/refs"
+        start = self._recorder.now()
         with suppress(aiohttp.ClientError, TimeoutError, OSError):
             for consistency in ("local", "linearizable"):
                 headers = {"Authorization": f"Bearer {account}-read", CONSISTENCY_HEADER: consistency}

@@ -42,7 +42,8 @@ async def drain(scene: Scene) -> int:
 
 async def remove(scene: Scene) -> int:
     """Removes the draining node, and kills it permanently as soon as the cluster allows the removal."""
-    cluster, give_up_at = scene.cluster, time.monotonic() + DRAIN_S
+    cluster = scene.cluster
+    give_up_at = time.monotonic() + DRAIN_S
     while cluster.draining and time.monotonic() < give_up_at:
         async with cluster.fault_groups["nodes"]:  # a concurrent fault could wait forever for the removed node
             if await _removed(scene):
@@ -60,7 +61,8 @@ async def _removed(scene: Scene) -> bool:
 
 
 async def _insist(scene: Scene, method: str, path: str, body: object, final: tuple[int, ...] = (200, 202)) -> int:
-    cluster, give_up_at = scene.cluster, time.monotonic() + PATIENCE_S
+    cluster = scene.cluster
+    give_up_at = time.monotonic() + PATIENCE_S
     while True:
         through = scene.rng.choice([number for number in cluster.members if number != cluster.draining])
         status, answer = await cluster.ask(through, method, path, {}, body)

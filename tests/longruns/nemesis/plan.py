@@ -114,7 +114,8 @@ async def record_stalls(tally: Tally) -> None:
 
 async def _act(kind: Kind, scene: Scene, tally: Tally) -> int:
     """Runs one fault, and records its outage. That of a fault from which the cluster did not recover has no end."""
-    start, end = tally.now(), inf
+    start = tally.now()
+    end = inf
     try:
         effect = await kind.act(scene)
         end = tally.now()

@@ -34,7 +34,8 @@ class Link:
 
     def __init__(self, asker: str, asked: str, target: Callable[[], int]) -> None:
         """``target`` returns the current port of the server behind the proxy."""
-        self.asker, self.asked = asker, asked
+        self.asker = asker
+        self.asked = asked
         self.port = 0
         self.counts: Counter[str] = Counter()
         self._target = target

@@ -69,7 +69,8 @@ class Renames:
 
     def __init__(self, cluster: FaultyCluster, recorder: Recorder, seed: int) -> None:
         self.families: list[Family] = []
-        self._cluster, self._recorder = cluster, recorder
+        self._cluster = cluster
+        self._recorder = recorder
         self._rng = Random(f"{seed}/renames")
         self._commits = Commits(f"renames of {seed}", self._rng)
         self._sizes = blob_sizes(self._rng)
@@ -167,7 +168,9 @@ class Renames:
         """Kills the coordinator of a burst of pushes while the pushes are in flight."""
         if not self.families or self.families[-1].pushes >= PUSHES_MAX:
             return 0
-        family, cluster, enough = self.families[-1], self._cluster, asyncio.Event()
+        family = self.families[-1]
+        cluster = self._cluster
+        enough = asyncio.Event()
         name = self._name(family)
         async with asyncio.TaskGroup() as group:
             crowd = group.create_task(self._crowd(family, name, CROWD_ROUNDS_MAX, enough))

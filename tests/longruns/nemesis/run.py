@@ -317,7 +317,8 @@ async def _storm(
     say: Say,
 ) -> None:
     """Runs clients and faults concurrently. Afterwards no request is in flight, and all faults are repaired."""
-    urls, over_ssh = cluster.urls, cluster.ssh_urls
+    urls = cluster.urls
+    over_ssh = cluster.ssh_urls
     persons = [Person(number, options.seed, urls, repositories, recorder) for number in range(options.persons + 1)]
     users = [
         GitUser(GitClient(f"git-{n}", remotes, recorder, options.folder / f"git-{n}.git"), options.seed, urls, repositories)
@@ -484,7 +485,8 @@ def _judge(
     summary.lost = sum(number for fault, number in counted.items() if fault is not Fault.DIVERGENT)
     summary.corrupt = len(seen.corrupt)
     summary.unsettled = len(unsettled)
-    summary.certificates, summary.certificates_missing = seen.certificates, seen.certificates_missing
+    summary.certificates = seen.certificates
+    summary.certificates_missing = seen.certificates_missing
     summary.handovers = sum(max((len(each.handovers) for each in held.values()), default=0) for held in seen.replicas.values())
     if "drain" in summary.faults and not summary.handovers:
         summary.bad.append("no repository was handed over")
@@ -497,9 +499,11 @@ def _judge(
 def _judge_refusals(summary: Summary, recorder: Recorder, outages: Sequence[Outage], file: Path) -> None:
     file.write_text("".join(json.dumps(asdict(each)) + "\n" for each in outages))
     found = check_refusals(recorder.history.operations, outages)
-    summary.had_to_succeed, summary.refusals_unjustified = found.had_to_succeed, len(found.unjustified)
+    summary.had_to_succeed = found.had_to_succeed
+    summary.refusals_unjustified = len(found.unjustified)
     summary.links_stalled_s = round(sum(each.end - each.start for each in outages if each.fault == STALLED), 1)
-    summary.refusals_justified, summary.refusals_at_limit = found.justified, found.at_limit
+    summary.refusals_justified = found.justified
+    summary.refusals_at_limit = found.at_limit
     summary.bad += [f"unjustified refusal: {each}: {each.reason}" for each in found.unjustified[:20]]
     if "slow-disks-alone" in summary.faults and not found.had_to_succeed:
         summary.bad.append("every request had an excuse: this run shows nothing about refusals")

@@ -27,9 +27,11 @@ async def slow_disks_alone(scene: Scene) -> int:
 
 
 async def _slowed(scene: Scene, span_s: tuple[float, float]) -> int:
-    rng, members = scene.rng, scene.cluster.members
+    rng = scene.rng
+    members = scene.cluster.members
     folders = [scene.cluster.nodes[number].place.folder for number in rng.sample(members, rng.choice((1, 2, len(members))))]
-    before, until = slow_syncs.delayed(folders), time.monotonic() + rng.uniform(*span_s)
+    before = slow_syncs.delayed(folders)
+    until = time.monotonic() + rng.uniform(*span_s)
     with slow_syncs.slowed(folders, 0):
         while time.monotonic() < until:
             shared_s = rng.choice(DELAYS_S) if rng.random() < 0.7 else None

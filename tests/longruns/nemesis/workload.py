@@ -134,7 +134,9 @@ class Person:
             await asyncio.sleep(pace * self._rng.uniform(*PAUSE_S) + (REFUSED_PAUSE_S if refused else 0.0))
 
     async def _act(self, repository: Repository) -> Operation:
-        rng, client, node = self._rng, self.client, self._rng.choice(tuple(self._urls))
+        rng = self._rng
+        client = self.client
+        node = self._rng.choice(tuple(self._urls))
         if not repository.exists and rng.random() < 0.8:
             return await client.create(node, repository.name)
         draw = rng.random()

@@ -39,7 +39,8 @@ class Cluster:
     """Three nodes with TLS and SSH, set up for a proxy as the manual says. Each client has an account."""
 
     def __init__(self, folder: Path) -> None:
-        self.folder, self.machines = folder, Machines(folder, access="tokens")
+        self.folder = folder
+        self.machines = Machines(folder, access="tokens")
         port, ssh_port, *ssh_nodes = free_ports(5)
         self.site = Site(
             port, ssh_port, [urlsplit(url).port for url in self.machines.urls], ssh_nodes, self.machines.folders[0]
@@ -82,7 +83,8 @@ class Cluster:
 
     def written(self, name: str) -> Counter[str]:
         """Counts how often the history has set a ref to each commit."""
-        changes, headers = [], {"Authorization": f"Bearer {self.tokens[0]}"}
+        changes = []
+        headers = {"Authorization": f"Bearer {self.tokens[0]}"}
         while True:
             page = request(self.machines.urls[0], "GET", f"/repos/{name}/history?since={len(changes)}", headers=headers).body
             changes += page["changes"]
@@ -108,11 +110,15 @@ def serves(url: str) -> bool:
 
 def check(cluster: Cluster, program: str, number: int, *, manual: bool) -> tuple[Counter[str], list[str]]:
     """Runs one proxy through one round of restarts. Returns the counts and the problems."""
-    site, name, folder, stop = cluster.site, f"team/run{number}", cluster.folder / f"run{number}", Event()
+    site = cluster.site
+    name = f"team/run{number}"
+    folder = cluster.folder / f"run{number}"
+    stop = Event()
     folder.mkdir()
     cluster.gitquorum("repo", "create", name)
     cluster.gitquorum("repo", "protect", name, PROTECTED, "--status", "ci")
-    scheme, problems = "https" if manual else "http", []
+    scheme = "https" if manual else "http"
+    problems = []
     with ExitStack() as stack:
         stack.enter_context(running(program, site, folder, manual=manual))
         wait(lambda: serves(f"{scheme}://localhost:{site.port}"), 60, "the proxy reaches a node")
@@ -140,7 +146,8 @@ def check(cluster: Cluster, program: str, number: int, *, manual: bool) -> tuple
         stop.set()
         for each in working:
             each.result()
-    written, pushes = cluster.written(name), [push for client in clients for push in client.pushes]
+    written = cluster.written(name)
+    pushes = [push for client in clients for push in client.pushes]
     allowed = {"written": (1,), "unknown": (0, 1)}
     opposite = [push for push in pushes if written[push.oid] not in allowed.get(push.told, (0,))]
     problems += [f"written {written[push.oid]} times, but git said: {push.said}" for push in opposite]
@@ -164,7 +171,8 @@ def main() -> int:
     options = parser.parse_args()
     runs = [(program, kind) for program in options.programs for kind in ("manual", "defaults") if options.only in (None, kind)]
     signal.signal(signal.SIGTERM, signal.default_int_handler)  # the proxy and the nodes must be stopped too
-    folder, failed = Path(tempfile.mkdtemp(prefix="proxies-")), False
+    folder = Path(tempfile.mkdtemp(prefix="proxies-"))
+    failed = False
     with closing(Cluster(folder)) as cluster:
         cluster.open()
         for number, (program, kind) in enumerate(runs):

@@ -12,7 +12,8 @@ from tests.longruns.nemesis.history import Outcome
 from tests.longruns.proxies.link import Link
 from tests.support.cluster.harness import Ran, git
 
-PROTECTED, SHARED = "refs/heads/protected", "refs/heads/shared"
+PROTECTED = "refs/heads/protected"
+SHARED = "refs/heads/shared"
 LARGE_EVERY, LARGE_BYTES = 10, 1100 * 1024
 """Git streams a push of this size, and nginx refuses it by default."""
 CUT_EVERY = 3
@@ -34,7 +35,10 @@ class Client:
     def __init__(self, folder: Path, url: str, link: Link | None, **environment: str) -> None:
         self.pushes: list[Push] = []
         self.fetches: list[Ran] = []
-        self._folder, self._url, self._link, self._environment = folder, url, link, environment
+        self._folder = folder
+        self._url = url
+        self._link = link
+        self._environment = environment
         git("init", "--quiet", "--bare", str(folder), cwd=folder.parent)
 
     def run(self, stop: Event) -> None:

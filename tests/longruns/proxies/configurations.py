@@ -18,7 +18,8 @@ from tests import ROOT
 from tests.support.cluster.backend import _running
 from tests.support.waiting import wait
 
-SCALING, DEPLOY = ROOT / "docs/run/scaling.md", ROOT / "docs/run/deploy.md"
+SCALING = ROOT / "docs/run/scaling.md"
+DEPLOY = ROOT / "docs/run/deploy.md"
 
 
 @dataclass(frozen=True)

@@ -15,19 +15,23 @@ class Link(ThreadingTCPServer):
 
     def __init__(self, to: int) -> None:
         super().__init__(("127.0.0.1", 0), _Carrier)
-        self.to, self.port = to, self.server_address[1]
-        self.armed, self.cuts = False, 0
+        self.to = to
+        self.port = self.server_address[1]
+        self.armed = False
+        self.cuts = 0
 
 
 class _Carrier(BaseRequestHandler):
     server: Link
 
     def handle(self) -> None:
-        link, client = self.server, self.request
+        link = self.server
+        client = self.request
         with suppress(OSError), socket.create_connection(("127.0.0.1", link.to)) as proxy:
             while data := (side := select.select([client, proxy], [], [])[0][0]).recv(65536):
                 if side is proxy and link.armed and b"x-git-receive-pack-result" in data:
-                    link.armed, link.cuts = False, link.cuts + 1
+                    link.armed = False
+                    link.cuts = link.cuts + 1
                     return
                 (proxy if side is client else client).sendall(data)
 

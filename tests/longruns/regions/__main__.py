@@ -25,7 +25,8 @@ PARTS = {
 
 
 def main() -> int:
-    options, results = _options(), dict[str, Result]()
+    options = _options()
+    results = dict[str, Result]()
     with deployment(options.broker, clocks="bounded" in options.parts) as cluster:
         for name in options.parts:
             results[name] = PARTS[name](cluster, options)

@@ -42,7 +42,11 @@ def bounded(cluster: Deployment, bound_s: int = 10, cut_s: float = 60.0, rate: i
 
 class _Run:
     def __init__(self, cluster: Deployment, bound_s: int, cut_s: float, rate: int, jump_s: float) -> None:
-        self.cluster, self.bound_s, self.cut_s, self.rate, self.jump_s = cluster, bound_s, cut_s, rate, jump_s
+        self.cluster = cluster
+        self.bound_s = bound_s
+        self.cut_s = cut_s
+        self.rate = rate
+        self.jump_s = jump_s
         self.chain = Chain(cluster.repository("bounded"))
         cluster.read_replica(self.chain.repository)
         self.answers: list[Answer] = []
@@ -74,7 +78,8 @@ class _Run:
             await asyncio.sleep(due_at - time.monotonic())
 
     async def _read(self, session: GitSession) -> None:
-        url, asked_at = self.chain.at(random.choice(self.cluster.far).url), time.monotonic()
+        url = self.chain.at(random.choice(self.cluster.far).url)
+        asked_at = time.monotonic()
         try:
             listing = await session.list(url, consistency=f"bounded={self.bound_s}")
         except FAILURES:

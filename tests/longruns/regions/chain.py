@@ -12,7 +12,8 @@ class Chain:
     """A linear sequence of commits on one branch. All times come from ``time.monotonic``."""
 
     def __init__(self, repository: str, branch: str = "main") -> None:
-        self.repository, self.ref = repository, f"refs/heads/{branch}"
+        self.repository = repository
+        self.ref = f"refs/heads/{branch}"
         self.oids = [ZERO]
         self.acknowledged_at = [0.0]
         self.versions = [1]

@@ -38,9 +38,12 @@ def outposts(
 
 class _Run:
     def __init__(self, cluster: Deployment, writes: str, branches: int, rate: float) -> None:
-        self.cluster, self.branches, self.rate = cluster, branches, rate
+        self.cluster = cluster
+        self.branches = branches
+        self.rate = rate
         self.ledgers = {policy: Ledger(cluster.outpost(policy, writes, policy), cluster.headers) for policy in POLICIES}
-        self.home_url, self.far_url = cluster.at_home[0].url, cluster.far[0].url
+        self.home_url = cluster.at_home[0].url
+        self.far_url = cluster.far[0].url
         self.merged = 0
         self.done = False
 
@@ -84,7 +87,8 @@ class _Run:
                 return wrong
 
     def _conflicts(self, ledger: Ledger) -> list[dict[str, str]]:
-        found, query = [], ""
+        found = []
+        query = ""
         while query is not None:
             page = get(self.home_url, f"/repos/{ledger.repository}/conflicts?limit=1000{query}").body
             found += page["conflicts"]
@@ -96,10 +100,12 @@ class _Run:
         if not (conflicts := self._conflicts(ledger)):
             return
         with tempfile.TemporaryDirectory(prefix="gitquorum-merge-") as name:
-            folder, url = Path(name), ledger.at(self.home_url)
+            folder = Path(name)
+            url = ledger.at(self.home_url)
             ledger.mirror(self.home_url, folder)
             for each in conflicts:
-                ref, parents = each["ref"], ("-p", each["ref"], "-p", each["oid"])
+                ref = each["ref"]
+                parents = ("-p", each["ref"], "-p", each["oid"])
                 merge = git("commit-tree", *parents, "-m", "merge", f"{ref}^{{tree}}", cwd=folder).out.strip()
                 if not git("push", "--atomic", url, f"{merge}:{ref}", f":{each['name']}", cwd=folder, ok=False).code:
                     git("update-ref", ref, merge, cwd=folder)

@@ -16,7 +16,8 @@ from tests.support.regions.deployment import Deployment, cli
 from tests.support.regions.git_session import GitSession
 from tests.support.regions.result import Result
 
-REPOSITORIES, BRANCHES = 3, 2
+REPOSITORIES = 3
+BRANCHES = 2
 PAUSE_S = 0.02
 
 
@@ -25,7 +26,8 @@ def recovery(cluster: Deployment, load_s: float = 10.0, new_nodes: int = 3) -> R
     for name in names:
         cluster.read_replica(name)
     chains = [Chain(name, f"b{number}") for name in names for number in range(BRANCHES)]
-    source, backup = cluster.far[0].id, cluster.folder / f"backup-{random.randbytes(4).hex()}"
+    source = cluster.far[0].id
+    backup = cluster.folder / f"backup-{random.randbytes(4).hex()}"
     recover = ("repo", "recover", "--all", "--from", source, "--node", source, "--into", str(backup), "--accept-loss", "--json")
     result = Result({})
     result.require(cluster.cli(*recover, ok=False).code, "the command did not refuse while home was up")
@@ -51,7 +53,8 @@ async def _kill_under_load(cluster: Deployment, chains: list[Chain], load_s: flo
         while await chain.push(session, random.choice(cluster.at_home).url) or not killed:  # noqa: ASYNC110
             await asyncio.sleep(PAUSE_S)
 
-    victims, killed = [processes.running(node) for node in cluster.at_home], False
+    victims = [processes.running(node) for node in cluster.at_home]
+    killed = False
     async with GitSession(cluster.headers) as session, asyncio.TaskGroup() as group:
         for chain in chains:
             group.create_task(push(session, chain))

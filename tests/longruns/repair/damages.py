@@ -165,7 +165,8 @@ class Damages:
                 time.sleep(0.2)
                 continue
             name = self.names[number % len(self.names)] if chance.random() < 0.7 else chance.choice(self.names)
-            url, into = self.cluster.url(VICTIM, name), place / "clone"
+            url = self.cluster.url(VICTIM, name)
+            into = place / "clone"
             what = chance.choice(("clone", "shallow clone", "shallow clone", "ls-remote"))
             if what == "ls-remote":
                 self.ask(name, what, "ls-remote", url, cwd=place)
@@ -187,7 +188,8 @@ class Damages:
 
     def round(self) -> Damage:
         self._kinds = self._kinds or self.chance.sample(self._all_kinds, len(self._all_kinds))
-        kind, name = self._kinds.pop(), self.chance.choice(self.names)
+        kind = self._kinds.pop()
+        name = self.chance.choice(self.names)
         if "multi-pack-index" in kind:
             git("multi-pack-index", "write", cwd=self.cluster.folder_of(VICTIM, name), ok=False)
             time.sleep(0.5)  # let the node notice the new file and verify it
@@ -260,7 +262,8 @@ class Damages:
 
     def failures(self) -> tuple[list[dict[str, Any]], list[dict[str, Any]]]:
         """Returns two lists of failed requests: those that began after the damage, and those that were already in flight."""
-        late, early = list[dict[str, Any]](), list[dict[str, Any]]()
+        late = list[dict[str, Any]]()
+        early = list[dict[str, Any]]()
         for asked in (each for each in self.asked if each.error and OVERLOADED not in each.error):
             during = [d for d in self.done if d.repository == asked.repository and asked.began < d.at < asked.ended]
             shown = {**asdict(asked), "damages": [f"{d.number} {d.kind}" for d in during]}

@@ -182,7 +182,8 @@ class Flips:
             for each in (path, wal):
                 if each.exists():
                     shutil.copy2(each, kept)
-            before, incarnation = rows(path), self.incarnations.get(node, 1)
+            before = rows(path)
+            incarnation = self.incarnations.get(node, 1)
             flip = self.flip(node, "journal" if target is path else "journal-wal", target)
             now = rows(path)
             changed = _changed(before, now)
@@ -367,7 +368,8 @@ def _differences(before: Any, now: Any) -> list[str]:
         return [] if now == before else [str(now)[:200]]
     words = [] if now[:2] == before[:2] else ["integrity check or schema"]
     for name, old in before[2].items():
-        gone, new = sorted(set(old) - set(now[2].get(name, ()))), sorted(set(now[2].get(name, ())) - set(old))
+        gone = sorted(set(old) - set(now[2].get(name, ())))
+        new = sorted(set(now[2].get(name, ())) - set(old))
         words += [f"{name} lost: {row[:400]}" for row in gone[:3]] + [f"{name} reads: {row[:400]}" for row in new[:3]]
     return words
 

@@ -104,7 +104,8 @@ def run(count: int, folder: Path) -> dict[str, Any]:
         hostile = Hostile(cluster, name, work)
         with ThreadPoolExecutor(CLIENTS) as pool:
             list(pool.map(hostile.client, range(CLIENTS), [-(-count // CLIENTS)] * CLIENTS))
-        looks, repaired = _events(cluster, "looking for damage"), _events(cluster, "damage found")
+        looks = _events(cluster, "looking for damage")
+        repaired = _events(cluster, "damage found")
         seconds = round(time.monotonic() - began, 1)
         return {
             "requests": count,

@@ -27,7 +27,9 @@ from node.protocol.recovery import founding as rules
 from node.protocol.recovery.epochs import JournalEpoch, MemberRecord, MemberState, merge_epochs, outdated
 
 NODES = ("node-1", "node-2", "node-3")
-NEW, MEMBER, REJOINING = MemberState.NEW, MemberState.MEMBER, MemberState.REJOINING
+NEW = MemberState.NEW
+MEMBER = MemberState.MEMBER
+REJOINING = MemberState.REJOINING
 RECORDS = {node: NodeRecord(f"http://127.0.0.1:{3001 + at}", ("A" * 43 + "=",)) for at, node in enumerate(NODES)}
 GROWN = NodeList(2, RECORDS, NODES[:1])
 
@@ -114,7 +116,8 @@ class _Journal:
 
 class _Folder:
     def __init__(self, files, writable=True):
-        self.files, self.writable = files, writable
+        self.files = files
+        self.writable = writable
 
     @property
     def record(self):
@@ -151,14 +154,17 @@ class Explorer:
     """Searches one bound breadth first. With ``confirms=False``, founding skips its second round."""
 
     def __init__(self, bound, *, confirms=True):
-        self.bound, self.confirms = bound, confirms
+        self.bound = bound
+        self.confirms = confirms
         self.steps = dict.fromkeys(("found", "conflict", "fence", "rejoin", "push"), 0)
-        self._compared, self._started = cache(self._compare), cache(self._start)
+        self._compared = cache(self._compare)
+        self._started = cache(self._start)
 
     def run(self):
         """Returns the number of states. Raises ``Broken`` with the shortest path to a violation."""
         first = self._first()
-        parents, queue = {first: None}, deque([first])
+        parents = {first: None}
+        queue = deque([first])
         with capture_logs():
             while queue:
                 state = queue.popleft()
@@ -187,7 +193,9 @@ class Explorer:
 
     def _moves(self, state):
         for at, node in enumerate(state.nodes):
-            name, others, standing = NODES[at], self._others(state, at), node.disk.record.state
+            name = NODES[at]
+            others = self._others(state, at)
+            standing = node.disk.record.state
             for peer in others:
                 if at in self._others(state, peer):
                     yield f"{name} hears {NODES[peer]}", lambda at=at, peer=peer: self._receive(state, at, peer)
@@ -220,13 +228,16 @@ class Explorer:
         return _with_node(state, at, started)._replace(returned=state.returned + 1, emptied=self.bound.emptied)
 
     def _start(self, at, node):
-        journal, data, key = _Journal(node.disk.record), _Folder(node.disk.files), _Folder(node.key, self.bound.writable)
+        journal = _Journal(node.disk.record)
+        data = _Folder(node.disk.files)
+        key = _Folder(node.key, self.bound.writable)
         _, identity = _run(recall.recall(_config(at, self.bound.founders), journal, data, key, 0))
         _run(identity.save())
         return _with_disk(node, record=journal.member_record, files=data.files)._replace(key=key.files)
 
     def _grow(self, state):
-        founder, nodes = state.nodes[0].disk, []
+        founder = state.nodes[0].disk
+        nodes = []
         for at, node in enumerate(state.nodes):
             node = self._compared(node, founder.record.founders)[1]
             epoch = JournalEpoch(2 if at else 1, node.disk.epoch.journal, 1, "", node.disk.epoch.writes + 1)
@@ -238,14 +249,17 @@ class Explorer:
     # ------------------------------------------------------------ nodes
 
     def _compare(self, node, founders):
-        journal, data, key = _Journal(node.disk.record), _Folder(node.disk.files), _Folder(node.key)
+        journal = _Journal(node.disk.record)
+        data = _Folder(node.disk.files)
+        key = _Folder(node.key)
         identity = ClusterIdentity(journal, [(each, each.record) for each in (data, key)[: 1 + self.bound.writable]])
         same = _run(identity.compare("a peer", founders, 0.0))
         return same, _with_disk(node, record=journal.member_record, files=data.files)._replace(key=key.files)
 
     def _receive(self, state, at, peer):
         theirs = state.nodes[peer].disk
-        same, node = True, state.nodes[at]
+        same = True
+        node = state.nodes[at]
         if theirs.record.founders != node.disk.record.founders:
             same, node = self._compared(node, theirs.record.founders)
         if not same:
@@ -266,8 +280,10 @@ class Explorer:
         return _with_node(state, at, node)
 
     def _consider(self, state, at):
-        node, others = state.nodes[at], tuple(NODES[each] for each in self._others(state, at))
-        own, answers = node.disk.record.founders, node.confirming[1] if node.confirming else node.heard
+        node = state.nodes[at]
+        others = tuple(NODES[each] for each in self._others(state, at))
+        own = node.disk.record.founders
+        answers = node.confirming[1] if node.confirming else node.heard
         heard = {name: answer for name, answer in zip(NODES, answers, strict=True) if answer}
         verdict = rules.founding(node.disk.epoch.journal, own, others, heard)
         if isinstance(verdict, rules.Lost):
@@ -287,15 +303,18 @@ class Explorer:
 
     def _accept(self, state, receiver, sender):
         """Whether the receiver treats the sender as a member and accepts its messages."""
-        mine, theirs = state.nodes[receiver].disk, state.nodes[sender].disk
+        mine = state.nodes[receiver].disk
+        theirs = state.nodes[sender].disk
         known = mine.record.founders and not rules.foreign(mine.record.founders, theirs.record.founders)
         return known and theirs.record.state is MEMBER and merge_epochs(mine.seen[sender], theirs.epoch)[0]
 
     def _rejoin(self, state, at):
-        others, nodes = self._others(state, at), list(state.nodes)
+        others = self._others(state, at)
+        nodes = list(state.nodes)
         if not all(self._accept(state, at, other) for other in others):
             return state
-        disk, sources = nodes[at].disk, [nodes[other].disk for other in others]
+        disk = nodes[at].disk
+        sources = [nodes[other].disk for other in others]
         answered = {other: nodes[other].disk.epoch for other in others}
         if outdated(answered, [(other, seen) for source in sources for other, seen in enumerate(source.seen) if seen]):
             return state
@@ -313,7 +332,8 @@ class Explorer:
     def _push(self, state, voters):
         if not all(self._accept(state, one, other) for one in voters for other in voters if one != other):
             return state
-        nodes, founders = list(state.nodes), state.nodes[voters[0]].disk.record.founders
+        nodes = list(state.nodes)
+        founders = state.nodes[voters[0]].disk.record.founders
         pushes = (*max((nodes[at].disk.pushes for at in voters), key=len), len(state.acknowledged))
         if any(set(founders).isdisjoint(nodes[at].disk.record.founders) for at in voters):
             raise Broken("nodes of two clusters vote together")

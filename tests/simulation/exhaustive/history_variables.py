@@ -65,8 +65,10 @@ class HistoryVariables:
         return history_vars
 
     def _committed(self, fact: Committed) -> "HistoryVariables":
-        version, digest = fact.position.version, fact.position.digest
-        history, versions = dict(self.history), dict(self.versions)
+        version = fact.position.version
+        digest = fact.position.digest
+        history = dict(self.history)
+        versions = dict(self.versions)
         if history.setdefault(version, digest) != digest:
             raise Broken(f"version {version} is {history[version][:8]} and {digest[:8]}, {'+'.join(fact.txns)}")
         if digest in self.aborted:
@@ -82,7 +84,8 @@ class HistoryVariables:
         return replace(self, history=tuple(sorted(history.items())), versions=tuple(sorted(versions.items())))
 
     def _decided(self, fact: Decided) -> "HistoryVariables":
-        version, digest = fact.position.version, fact.position.digest
+        version = fact.position.version
+        digest = fact.position.digest
         decided = dict(self.decided)
         if decided.setdefault(version, digest) != digest or dict(self.history).get(version, digest) != digest:
             raise Broken(f"two changes were decided for version {version}")

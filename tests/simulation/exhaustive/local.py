@@ -190,7 +190,11 @@ class Local:
     def wiped(self, by_repository: bool) -> None:
         """Erases the disk, except for the flag that makes the node rejoin."""
         self.incarnation = self.incarnation + 1 if by_repository else FIRST
-        self.enrolled, self.tried, self.rejoining, self.unrestored, self.departure = (), 0, True, by_repository, None
+        self.enrolled = ()
+        self.tried = 0
+        self.rejoining = True
+        self.unrestored = by_repository
+        self.departure = None
         self.emptied()
 
     def emptied(self) -> None:
@@ -223,7 +227,8 @@ class Local:
     def key(self, keys: Keys) -> tuple[Hashable, ...]:
         """Returns the key that identifies this node's part. It also normalizes the machines in place."""
         if self.catch_to <= self.register.position.version:
-            self.catch_to, self.known_committed = 0, ()
+            self.catch_to = 0
+            self.known_committed = ()
         if self.voter is not None and not self.voter_key:
             renumbered(self.voter)
             self.voter_key = keys.settle(self.voter)
@@ -287,7 +292,9 @@ class Step:
         """A copy of the voter that may be changed."""
         local = self.local
         if not self.owns_voter:
-            local.voter, local.voter_key, self.owns_voter = copied(local.voter, {}), (), True
+            local.voter = copied(local.voter, {})
+            local.voter_key = ()
+            self.owns_voter = True
         assert local.voter is not None
         return local.voter
 
@@ -296,7 +303,9 @@ class Step:
         """A copy of the coordinator that may be changed."""
         local = self.local
         if not self.owns_coordinator:
-            local.coordinator, local.coordinator_key, self.owns_coordinator = copied(local.coordinator, {}), (), True
+            local.coordinator = copied(local.coordinator, {})
+            local.coordinator_key = ()
+            self.owns_coordinator = True
         assert local.coordinator is not None
         return local.coordinator
 
@@ -384,7 +393,8 @@ class Step:
 
     def _take_delegation(self, sender: NodeId, message: Delegate) -> None:
         """Submits the request, unless this node is behind the sender or an earlier attempt is still pending."""
-        local, txn = self.local, message.request.txn
+        local = self.local
+        txn = message.request.txn
         if local.register.position.version < message.committed.version or any(each[0] == txn for each in local.from_peer):
             self._leave(actions.Packet(local.me, sender, Returned(try_of(message), None)))
         else:
@@ -437,7 +447,8 @@ class Step:
             local.rejoin = Rejoin(local.me, local.register.voters, incarnation=local.incarnation, tried=local.tried)
             self._feed_rejoin(Begin())
             return
-        number, table = local.incarnation, local.incarnations
+        number = local.incarnation
+        table = local.incarnations
         departed = local.departure.voters.number if local.departure else 0
         local.voter, local.coordinator = machines(
             local.me, local.record, local.register, TIMING, now=NOW, incarnation=number, incarnations=table, departed=departed
@@ -452,7 +463,8 @@ class Step:
         self.local.lost()
 
     def _make_durable(self, under: RunningWrite) -> tuple[AcceptorRecord, WriteVerdict]:
-        local, before = self.local, self.local.record
+        local = self.local
+        before = self.local.record
         local.record, verdict = under.op.on(before)
         back = local.record.promised < before.promised or local.record.accepted_ballot < before.accepted_ballot
         if back or local.record.committed.version < before.committed.version:
@@ -485,7 +497,8 @@ class Step:
         local = self.local
         under = local.awaited[0]
         at = local.writes.index(under)
-        commits, local.writes = local.writes[:at], local.writes[at + 1 :]
+        commits = local.writes[:at]
+        local.writes = local.writes[at + 1 :]
         self._senders_of_sessions()
         if refused:
             local.writes = (*commits, *local.writes)  # refused commits stay queued (J2)
@@ -549,7 +562,8 @@ class Step:
     def _own_rejoin(self) -> None:
         local = self.local
         if local.rejoin_key:
-            local.rejoin, local.rejoin_key = copied(local.rejoin, {}), ()
+            local.rejoin = copied(local.rejoin, {})
+            local.rejoin_key = ()
 
     def _feed_rejoin(self, event: RejoinEvent) -> None:
         """Performs the effects of ``node/protocol/recovery/rejoin.py``. Small durable writes are done at once."""
@@ -598,7 +612,8 @@ class Step:
         local.restoring = tuple(rest)
         if entries:
             page = HistoryPage(REPOSITORY, entries, entries[-1].change.position, deleted_at_version)
-            voters, known = deciders(local.register, entries), {wanted.committed}
+            voters = deciders(local.register, entries)
+            known = {wanted.committed}
             for step in steps(local.register.position, page, lambda change, c: c.flaw(voters[change.base], genuine), known):
                 self._make_durable(RunningWrite(CommitOp(REPOSITORY, step.change), step.certificate))
         local.register = local.durable_register
@@ -620,7 +635,10 @@ class Step:
             if number > table.get(peer, (FIRST, ""))[0]:
                 table[peer] = (number, "")
         local.enrolled = tuple(sorted((node, *value) for node, value in table.items()))
-        local.incarnation, local.rejoining, local.rejoin, local.rejoin_key = effect.incarnation, False, None, ()
+        local.incarnation = effect.incarnation
+        local.rejoining = False
+        local.rejoin = None
+        local.rejoin_key = ()
         self._note()
         self._start()
 
@@ -706,7 +724,8 @@ class Step:
         own = self._signed(StatementKind.YES_CHANGE, effect)
         votes = tuple(sorted((*effect.votes, own), key=lambda vote: vote.node))
         decision = self._signed(StatementKind.DECISION, effect)
-        digest, position = local.register.voters.digest, effect.change.position
+        digest = local.register.voters.digest
+        position = effect.change.position
         certificate = Certificate(REPOSITORY, digest, effect.quorum, position, effect.ballot, votes, decision)
         if flaw := certificate.flaw(local.register.voters, genuine):
             raise Broken(f"{local.me} makes an invalid certificate: {flaw}")
@@ -716,7 +735,8 @@ class Step:
         return Decided(effect.change, certificate)
 
     def _signed(self, kind: StatementKind, effect: Decide) -> SignedVote:
-        digest, position = self.local.register.voters.digest, effect.change.position
+        digest = self.local.register.voters.digest
+        position = effect.change.position
         number = self.local.incarnation
         statement = Statement(kind, REPOSITORY, digest, effect.quorum, position, effect.ballot, number)
         return SignedVote(self.local.me, number, sign(self.local.me, statement.encode()))
@@ -731,7 +751,8 @@ class Step:
         return reply
 
     def _check_history(self, certificate: Certificate) -> None:
-        local, version = self.local, certificate.position.version
+        local = self.local
+        version = certificate.position.version
         entry = local.history[version - 1]
         if entry.change.position != certificate.position:
             raise Broken(f"version {version} is {entry.change.position} here, {certificate.position} elsewhere")
@@ -744,7 +765,8 @@ class Step:
     def cuts(self) -> Iterable[tuple[Local, list[actions.Packet | actions.Fact], str]]:
         """Yields every way the node can crash in the middle of this step, with each possible number of durable writes."""
         for moment in self.moments:
-            then, last = moment.local, self.local
+            then = moment.local
+            last = self.local
             if (moment.out, then.writes, then.record) == (len(self.out), last.writes, last.record):
                 continue
             for durable in range(len(moment.local.writes) + 1):

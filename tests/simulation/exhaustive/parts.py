@@ -173,7 +173,8 @@ class Parts:
         return found
 
     def _find_transitions(self, local: Local) -> Iterator[Transition]:
-        n, budget = self._number[local.me], self.bound.budget
+        n = self._number[local.me]
+        budget = self.bound.budget
         if not local.up:
             if self.bound.restarts:
                 yield Transition(actions.Start(), None)
@@ -249,7 +250,8 @@ class Parts:
         local = self.locals[number]
         if not local.restoring:
             return
-        wanted, here = local.restoring[0].committed.version, local.register.position.version
+        wanted = local.restoring[0].committed.version
+        here = local.register.position.version
         for other in dict.fromkeys(row):
             peer = self.locals[other]
             if other == number or not peer.up or peer.rejoining or peer.register.position.version < wanted:
@@ -277,7 +279,8 @@ class Parts:
     def leaves(self, number: int, row: Sequence[int]) -> Iterator[Transition]:
         """Yields the event that drops a replaced voter's copy, whenever that is allowed (P13)."""
         local = self.locals[number]
-        voters, version = local.register.voters, local.register.position.version
+        voters = local.register.voters
+        version = local.register.position.version
         if (
             local.voter
             and voters.number
@@ -292,7 +295,9 @@ class Parts:
 
     def _page(self, number: int, other: int) -> Transition | None:
         if (number, other) not in self._pages:
-            local, peer, transition = self.locals[number], self.locals[other], None
+            local = self.locals[number]
+            peer = self.locals[other]
+            transition = None
             if peer.up and (local.me, local.incarnation) in peer.incarnations:
                 page = actions.Page(peer.me, peer.page())
                 transition = None if page in local.pages else self._answers.setdefault((number, page), Transition(page, None))
@@ -302,7 +307,8 @@ class Parts:
     def _learn(self, number: int, other: int, *, gossip: bool) -> Transition:
         transition = self._learning.get((number, other, gossip))
         if transition is None:
-            here, register = self.locals[number].register.position.version, self.locals[other].register
+            here = self.locals[number].register.position.version
+            register = self.locals[other].register
             entries = self.locals[other].history[here : register.position.version]
             learn = actions.Learn(entries, register.deleted_at_version, register.position if gossip else None)
             transition = self._learning[number, other, gossip] = Transition(learn, actions.Cost.GOSSIP if gossip else None)

@@ -85,7 +85,8 @@ def _late_votes() -> Iterator[None]:
             first = doubt.proposal
             first.yes[sender] = vote
             if len(first.yes) >= first.quorum and self.state is State.ABORTING:
-                self._proposal, self.state = first, State.DECIDING
+                self._proposal = first
+                self.state = State.DECIDING
                 self._out.append(Decide(doubt.change, first.ballot, first.quorum, first.signed_votes(self.me)))
 
     with patch.object(Coordinator, "_on_vote", on_vote):

@@ -38,7 +38,8 @@ class Pruner:
 
     def _try(self, packet: int, to: int, sender: int) -> bool:
         parts = self._parts
-        message, receiver = parts.packets[packet].message, parts.locals[to]
+        message = parts.packets[packet].message
+        receiver = parts.locals[to]
         if not receiver.up:
             return not self._restarts
         if receiver.rejoining or not isinstance(message, TransportRequest | TransportReply | Returned):

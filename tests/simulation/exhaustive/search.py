@@ -78,7 +78,9 @@ class Search:
         """Searches for at most ``seconds``, as measured by ``clock``. Tests use CPU time, so that load cannot time them out."""
         began = reported_at = clock()
         cpu_began = time.process_time()
-        space, found, parent = self.space, self.found, self._parent
+        space = self.space
+        found = self.found
+        parent = self._parent
         first = space.first()
         parent[first] = b""
         level = [first]
@@ -88,7 +90,8 @@ class Search:
             for count, state in enumerate(level):
                 if count % CHECK_EVERY == 0:
                     now = clock()
-                    found.seconds, found.states = now - began, len(parent)
+                    found.seconds = now - began
+                    found.states = len(parent)
                     found.memory_mib = resource.getrusage(resource.RUSAGE_SELF).ru_maxrss // 1024
                     if now - began > seconds or found.memory_mib > memory_mib:
                         out_of_time = True
@@ -119,10 +122,12 @@ class Search:
         found.complete = not (level or found.broken or out_of_time)
         found.depth += bool(out_of_time)
         found.states, found.seconds = len(parent), clock() - began
-        found.cpu_seconds, found.surprises = time.process_time() - cpu_began, space.pruner.surprises
+        found.cpu_seconds = time.process_time() - cpu_began
+        found.surprises = space.pruner.surprises
         reached = {space.unpacked(state)[-1] for state in parent}
         found.decided_most = max(len(space.aux[aux][0].decided) for aux in reached)
-        found.settlings, found.rounds_most = self._settling.runs, self._settling.rounds_most
+        found.settlings = self._settling.runs
+        found.rounds_most = self._settling.rounds_most
         found.parts, found.steps, found.beyond = len(space.parts.locals), space.parts.steps, space.beyond
         found.memory_mib = resource.getrusage(resource.RUSAGE_SELF).ru_maxrss // 1024
         if found.broken:

@@ -66,7 +66,8 @@ class Space:
         self._merged: dict[tuple[int, tuple[int, ...]], int] = {}
         self._checked: dict[tuple[int, ...], str] = {}
         row = Struct(f">{bound.voters + 2}I")
-        self._pack, self.unpacked = row.pack, row.unpack
+        self._pack = row.pack
+        self.unpacked = row.unpack
 
     def first(self) -> bytes:
         local = self.parts.first()
@@ -99,9 +100,11 @@ class Space:
     def successors(self, state: bytes) -> list[Next]:
         """Returns the successors of a state. Their order depends on the search so far; ``trace.in_order`` sorts them."""
         *row, net, aux = self.unpacked(state)
-        parts, copies = self.parts, self.bound.copies
+        parts = self.parts
+        copies = self.bound.copies
         _, budget = self.aux[aux]
-        up, receiver = parts.up, parts.receiver
+        up = parts.up
+        receiver = parts.receiver
         out: list[Next] = []
         previous = -1
         flying = self.nets[net]
@@ -190,11 +193,15 @@ class Space:
             net = self._merge(net, packets) if merged is None else merged
         if not self.bound.reduced:
             return net
-        pruner, receiver, sender, known = self.pruner, self.parts.receiver, self.parts.sender, self.pruner.known
+        pruner = self.pruner
+        receiver = self.parts.receiver
+        sender = self.parts.sender
+        known = self.pruner.known
         flying = self.nets[net]
         alive = []
         for p in flying:
-            to, of = receiver[p], sender[p]
+            to = receiver[p]
+            of = sender[p]
             if to == n or of == n:
                 key = (p, nodes[to], nodes[of])
                 over = known.get(key)
@@ -263,7 +270,8 @@ class Space:
 
     def invariant(self, row: list[int], aux: int) -> str:
         """Checks the cross-node invariants in this state. Returns the broken one, or an empty string."""
-        view_of, views = self.parts.view_of, self.parts.views
+        view_of = self.parts.view_of
+        views = self.parts.views
         key = (self._invariant_of[aux], *[view_of[n] for n in row])
         known = self._checked.get(key)
         if known is None:

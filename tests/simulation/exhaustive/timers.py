@@ -31,7 +31,8 @@ def pending(voter: Voter, coordinator: Coordinator) -> Iterable[Timer]:
     for session in voter._sessions.values():
         if session.phase not in (Phase.PROMISING, Phase.ACCEPTING):
             yield Timer("too late", session.request)
-    state, proposal = coordinator.state, coordinator._proposal
+    state = coordinator.state
+    proposal = coordinator._proposal
     if state is State.WAITING:
         yield Timer("resume")
     if state in (State.CLAIMING, State.LEARNING):
@@ -73,7 +74,8 @@ def fire_at(timer: Timer, rejoin: Rejoin) -> None:
 
 def fire(timer: Timer, voter: Voter, coordinator: Coordinator) -> Voter | Coordinator:
     """Sets the deadline to the past. Returns the machine that needs the ``Tick``."""
-    proposal, clients = coordinator._proposal, coordinator._clients
+    proposal = coordinator._proposal
+    clients = coordinator._clients
     match timer.name:
         case "settle":
             voter._settle_at = PAST

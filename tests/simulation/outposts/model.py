@@ -119,9 +119,11 @@ class Explorer:
     def run(self):
         """Explores all states and returns the counts. Raises ``Broken`` at the first violation."""
         first = self._first()
-        parents, queue = {first: None}, deque([first])
+        parents = {first: None}
+        queue = deque([first])
         while queue:
-            state, what = queue.popleft(), "no further step"
+            state = queue.popleft()
+            what = "no further step"
             try:
                 self._check_convergence(state)
                 for what, after in (*self._people(state), *self._jobs(state)):
@@ -140,7 +142,8 @@ class Explorer:
         return self.counts
 
     def _first(self):
-        bound, empty = self.bound, End(frozenset())
+        bound = self.bound
+        empty = End(frozenset())
         ends = [empty] * (bound.outposts + 1)
         if bound.exists:
             ends[1] = End(frozenset({(BRANCH, _oid(ROOT))}))
@@ -185,22 +188,23 @@ class Explorer:
             return
         new = 2 << state.moves
         for number, end in enumerate(state.ends):
-            old, where = end.value, f"at outpost {number}" if number else "at home"
+            old = end.value
+            where = f"at outpost {number}" if number else "at home"
             values = {"commit": old | ROOT | new, "force back": old & ROOT, "delete": 0}
             if not number and self.bound.policy == "manual":
                 values["merge"] = end.commits
             for what, value in values.items():
                 if value != old:
                     refs = frozenset(item for item in (dict(end.refs) | {BRANCH: _oid(value)}).items() if item[1] != ZERO_OID)
-                    ends, owed = (
-                        _put(state.ends, number, End(refs, end.seen | new)),
-                        (state.owed | value & new) & ~(old & ~value),
-                    )
+                    ends = _put(state.ends, number, End(refs, end.seen | new))
+                    owed = (state.owed | value & new) & ~(old & ~value)
                     yield f"{what} {where}", state._replace(ends=ends, moves=state.moves + 1, owed=owed)
 
     def _jobs(self, state):
         for index, job in enumerate(state.jobs):
-            who, outpost, home = f"job {job.number}{job.name}", state.ends[job.number], state.ends[HOME]
+            who = f"job {job.number}{job.name}"
+            outpost = state.ends[job.number]
+            home = state.ends[HOME]
             if job.outpost and job.home:
                 yield from self._write(state, index, who)
                 continue
@@ -245,7 +249,8 @@ class Explorer:
 
     def _check_convergence(self, state):
         """Each push to the home region increments a counter. So jobs that pushed forever would keep the search from ending."""
-        home, quiet = state.ends[HOME], True
+        home = state.ends[HOME]
+        quiet = True
         for number, outpost in enumerate(state.ends[1:], 1):
             for _, target, updates in self._pushes(number, "a", outpost.refs, home.refs):
                 quiet = False

@@ -39,9 +39,12 @@ class Backfill:
         self.wake()
 
     def _of(self, peer: "Node") -> bool:
-        node, sim = self._node, self._node.sim
-        history, version = node.disk.history, node.disk.skipped
-        above, rows = history[version], peer.disk.history[max(version - PAGE, 0) : version]
+        node = self._node
+        sim = self._node.sim
+        history = node.disk.history
+        version = node.disk.skipped
+        above = history[version]
+        rows = peer.disk.history[max(version - PAGE, 0) : version]
         entries = list(filter(None, takewhile(bool, reversed(rows))))[::-1]
         if len(peer.disk.history) < version or not entries:
             return False

@@ -23,7 +23,8 @@ class BoundedReader:
         return Instant(node.clock() - self.stood_still_s, node.sim.now + node.wall_skew_s)
 
     def read(self, max_age_s: float, timeout_s: float) -> None:
-        node, asked_at = self._node, self.instant()
+        node = self._node
+        asked_at = self.instant()
         age_s = self.confirmation.within(max_age_s, asked_at)
         if age_s is None or node.disk.aside:
             node.read(timeout_s, lambda _: self.confirmation.renew(asked_at))

@@ -111,7 +111,9 @@ class Node:
         """Whether the process is running, whether the node may serve (R4), and whether it is restoring the repository (P6)."""
         self.epoch = 0
         self.requests = 0
-        self.rate, self.skew_s, self.wall_skew_s = 1.0, 0.0, 0.0
+        self.rate = 1.0
+        self.skew_s = 0.0
+        self.wall_skew_s = 0.0
         self.paused_until = 0.0
         self.active_at: list[float] = []
         """The times at which this node heard from a peer, committed a version, or was writing or catching up."""
@@ -134,8 +136,10 @@ class Node:
             self.restoring = True
             Restorer(self).query()
             return
-        self.open, self.restoring = True, False
-        sim, disk = self.sim, self.disk
+        self.open = True
+        self.restoring = False
+        sim = self.sim
+        disk = self.disk
         sim.refusals.back(self.name)
         sim.invariants.woken(self.name, self.incarnation, disk.record, disk.departed)
         self.voter, self.coordinator = machines(
@@ -242,7 +246,8 @@ class Node:
         after: int | None = None,
         **more: Any,
     ) -> None:
-        sim, register = self.sim, self.register
+        sim = self.sim
+        register = self.register
         keeps_from = register.position.version if kind is ChangeKind.MARK else 0
         at_ms = int((sim.now + self.wall_skew_s) * 1000)
         request = Request(txn, "alice", self.name, at_ms, updates, head, packs, None, replaces, register.marked, keeps_from)
@@ -272,7 +277,8 @@ class Node:
 
     def revive(self, txn: TxnId, word: str) -> None:
         """Pushes a new branch that points to an existing object, without sending a pack (K3)."""
-        register, brought = self.register, pack(word)
+        register = self.register
+        brought = pack(word)
         completed = register.marked_packs and brought.name not in self.sim.invariants.reference.reached(register.refs)
         packs = (brought,) if completed else ()
         self.submit(txn, ChangeKind.UPDATE, (update(txn, "-", word),), packs, after=register.deleted_at_version)
@@ -331,7 +337,8 @@ class Node:
     # ------------------------------------------------------------ machines and effects
 
     def feed(self, event: Event, now: float = -math.inf) -> None:
-        epoch, sim = self.epoch, self.sim
+        epoch = self.epoch
+        sim = self.sim
         if self._resumed_at < self.paused_until <= sim.now:
             self._resumed_at = sim.now
             self.feed(Resumed())
@@ -509,12 +516,14 @@ class Node:
     def _write_now(
         self, commits: tuple[WriteLater, ...], op: Op | None, certificate: Certificate | None, synced_at: float, then: Then
     ) -> None:
-        disk, sim = self.disk, self.sim
+        disk = self.disk
+        sim = self.sim
         fault = sim.conditions.disk_fault(self.name)
         if disk.failed or fault is not Fault.NONE:
             sim.refusals.unable(self.name)
         pending: Pending | None = None
-        verdict, record = WriteVerdict.REFUSED, self.voter.record
+        verdict = WriteVerdict.REFUSED
+        record = self.voter.record
         if not disk.failed and fault is not Fault.REFUSED:
             logged = len(disk.tail)
             for commit in commits:
@@ -543,7 +552,8 @@ class Node:
                 raise Broken(f"{self.name} counts {names(commit.op.change)} as committed, and its journal says {verdict.value}")
 
     def _log(self, op: Op, certificate: Certificate | None) -> tuple[WriteVerdict, AcceptorRecord]:
-        disk, sim = self.disk, self.sim
+        disk = self.disk
+        sim = self.sim
         before, register = disk.latest
         record, verdict = op.on(before)
         if verdict is WriteVerdict.DONE:
@@ -598,7 +608,8 @@ class Node:
         self, op: Op, certificate: Certificate | None, verdict: WriteVerdict, record: AcceptorRecord, then: Then
     ) -> None:
         written = Written(op, verdict, record, certificate)
-        epoch, conditions = self.epoch, self.sim.conditions
+        epoch = self.epoch
+        conditions = self.sim.conditions
         if conditions.fragile and conditions.crashes(self.sim, self.name, written):
             if self.epoch == epoch:
                 self.crash()
@@ -638,7 +649,8 @@ class Node:
     def _decide(self, effect: Decide, *_: object) -> None:
         own = self._signed(StatementKind.YES_CHANGE, effect)
         decision = self._signed(StatementKind.DECISION, effect)
-        position, votes = effect.change.position, (*effect.votes, own)
+        position = effect.change.position
+        votes = (*effect.votes, own)
         digest = self.register.voters.digest
         certificate = Certificate(REPOSITORY, digest, effect.quorum, position, effect.ballot, votes, decision)
         if flaw := self.sim.flaw(certificate, self.register.voters):
@@ -652,13 +664,15 @@ class Node:
         self._decided = Decided(effect.change, certificate)
 
     def _signed(self, kind: StatementKind, effect: Decide) -> SignedVote:
-        digest, position = self.register.voters.digest, effect.change.position
+        digest = self.register.voters.digest
+        position = effect.change.position
         incarnation = self.incarnation
         statement = Statement(kind, REPOSITORY, digest, effect.quorum, position, effect.ballot, incarnation)
         return SignedVote(self.name, incarnation, sign(self.name, statement.encode()))
 
     def _check_history(self, certificate: Certificate) -> None:
-        history, version = self.disk.history, certificate.position.version
+        history = self.disk.history
+        version = certificate.position.version
         if version > len(history):
             if not self.disk.failed:
                 self.after(0.3, self._check_history, certificate)  # retry once the commit is in the journal (J3)
@@ -700,7 +714,8 @@ class Node:
         if receiver.paused_until > sim.now:
             sim.after(receiver.paused_until - sim.now, self.deliver, to, envelope)
             return
-        counts, epoch = receiver.membership.accepts(self, envelope), receiver.epoch
+        counts = receiver.membership.accepts(self, envelope)
+        epoch = receiver.epoch
         for message in envelope.messages:
             if not receiver.open or receiver.epoch != epoch:
                 return

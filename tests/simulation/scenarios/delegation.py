@@ -42,7 +42,8 @@ class Delegation:
 
     def receive(self, sender: NodeId, message: Delegate) -> None:
         """Submits a delegated request. Sends it back instead if this node lags the sender or the request is pending here."""
-        node, request = self._node, message.request
+        node = self._node
+        request = message.request
         if node.register.position.version < message.committed.version or request.txn in self._waiting:
             node._transmit(sender, Returned(try_of(message), None))
             return
@@ -69,7 +70,8 @@ class Delegation:
 
     def rounds_ended(self, effect: RoundsEnded) -> None:
         """Answers the lookups that arrived before this node claimed its round. The first of them triggered that claim."""
-        sim, (first, *others) = self._node.sim, self._lookups
+        sim = self._node.sim
+        first, *others = self._lookups
         for _, tries in (first, *(each for each in others if each[0] < effect.in_round)):
             sim.occasions[Occasion.LOOKED_UP] += bool(tries)
             sim.invariants.closed(tries, effect.version)

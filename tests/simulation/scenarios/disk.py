@@ -100,7 +100,10 @@ class Disk:
     def depart(self, moved: Moved, first_voters: VoterSet) -> None:
         self.departure = max(moved, self.departure or moved, key=lambda each: each.committed.version)
         self.register, self.record = Register(self.register.repository, first_voters), AcceptorRecord()
-        self.history, self.stage, self.objects, self.files = [], {}, set(), set()
+        self.history = []
+        self.stage = {}
+        self.objects = set()
+        self.files = set()
         self.applied = self.marked = 0
 
     def is_whole(self, version: int) -> bool:
@@ -148,7 +151,8 @@ class Disk:
         return self._settle(count)
 
     def _settle(self, count: int) -> list[Pending]:
-        settled, self.tail = self.tail[:count], self.tail[count:]
+        settled = self.tail[:count]
+        self.tail = self.tail[count:]
         for done in settled:
             self._apply(done)
         return settled
@@ -166,7 +170,8 @@ class Disk:
 
     def learn(self, record: AcceptorRecord, register: Register, entry: HistoryEntry) -> None:
         """Durably stores a committed change or a snapshot fetched during a rejoin."""
-        self.record, self.register = record, register
+        self.record = record
+        self.register = register
         self._add(entry)
 
     def _add(self, entry: HistoryEntry) -> None:

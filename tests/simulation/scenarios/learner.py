@@ -53,7 +53,9 @@ class Learner:
         node = self._node
         here = node.register.position
         if here.version >= self._up_to:
-            self._busy, self._holders, self._known_committed = False, (), set()
+            self._busy = False
+            self._holders = ()
+            self._known_committed = set()
             return
         names = dict.fromkeys((*self._holders, *node.register.voters.nodes, *node.sim.nodes))
         peers = [peer for name in names if name != node.name and node.reaches(peer := node.sim.nodes[name])]
@@ -92,7 +94,8 @@ class Learner:
         node.after(min(0.2 * (failures + 1), PAUSE_S_MAX), self._page, failures + 1)
 
     def _install(self, snapshot: Snapshot, here: Position, others: list["Node"], failures: int) -> None:
-        node, needs = self._node, snapshot.register.needs(here.version)
+        node = self._node
+        needs = snapshot.register.needs(here.version)
         if snapshot.register.position.version > node.register.position.version:
             if not snapshot.register.voters.may_follow(node.register.voters):
                 raise Broken(f"{node.name} refuses a good snapshot for its voters")

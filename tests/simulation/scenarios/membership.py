@@ -80,7 +80,8 @@ class Membership:
     # ------------------------------------------------------------ the start
 
     def start(self) -> None:
-        node, disk = self._node, self._node.disk
+        node = self._node
+        disk = self._node.disk
         epoch = disk.epoch
         disk.epoch = replace(epoch, boot=epoch.boot + 1, boot_id=f"{node.name} life {node.epoch}", writes_at_boot=epoch.writes)
         if not node.sim.amnesia:
@@ -96,12 +97,14 @@ class Membership:
 
     def _hello(self) -> None:
         """Asks each peer for two things: the peer's member record, and the last epoch that the peer saw from this node."""
-        sim, node = self._node.sim, self._node
+        sim = self._node.sim
+        node = self._node
         for peer in self._others:
             sim.after(sim.conditions.direct_delay(), self._greet, peer, node.epoch)
 
     def _greet(self, peer: "Node", epoch: int) -> None:
-        node, sim = self._node, self._node.sim
+        node = self._node
+        sim = self._node.sim
         if not self.in_reach(peer) or node.epoch != epoch or not node.up:
             return
         peer.membership.counts(node.name, node.disk.epoch)
@@ -131,7 +134,8 @@ class Membership:
 
     def _consider(self) -> None:
         """Decides whether the node may start, once the other nodes have had time to answer."""
-        node, disk = self._node, self._node.disk
+        node = self._node
+        disk = self._node.disk
         if node.member or self.machine is not None:
             return
         self._asked = True
@@ -150,7 +154,8 @@ class Membership:
 
     def lose(self, reason: str) -> None:
         """Durably marks the node as rejoining. The node then stops answering requests."""
-        node, disk = self._node, self._node.disk
+        node = self._node
+        disk = self._node.disk
         node.sim.log(node.name, f"must rejoin: {reason}")
         was_open = node.member
         if was_open:
@@ -206,14 +211,16 @@ class Membership:
         return [peer for peer in self._node.sim.nodes.values() if peer is not self._node]
 
     def in_reach(self, peer: "Node") -> bool:
-        node, sim = self._node, self._node.sim
+        node = self._node
+        sim = self._node.sim
         return peer.up and peer.paused_until <= sim.now and sim.conditions.reaches(sim, node.name, peer.name)
 
     # ------------------------------------------------------------ answers to a rejoining node
 
     def enrol(self, sender: NodeId, message: Enrol) -> Enrolment:
         """Grants the requested incarnation if it is new. Persists the grant before it notifies the state machines."""
-        node, disk = self._node, self._node.disk
+        node = self._node
+        disk = self._node.disk
         known = disk.enrolled.get(sender, (FIRST, ""))
         if message.incarnation > known[0]:
             known = disk.enrolled[sender] = (message.incarnation, message.attempt)
@@ -234,7 +241,8 @@ class Membership:
         record = disk.record
         held = HeldRecord(REPOSITORY, disk.register.voters, record.promised, record.accepted, record.committed)
         if disk.departure and disk.departure.committed.version > record.committed.version:
-            known, held = True, HeldRecord(REPOSITORY, disk.departure.voters, NO_BALLOT, None, disk.departure.committed)
+            known = True
+            held = HeldRecord(REPOSITORY, disk.departure.voters, NO_BALLOT, None, disk.departure.committed)
         wanted = message.repositories or not self._node.sim.placed
         records = (held,) if granted and known and wanted and not disk.unrestored else ()
         unrestored = (REPOSITORY,) if message.repositories and disk.unrestored else ()
@@ -244,7 +252,8 @@ class Membership:
     # ------------------------------------------------------------ the machine
 
     def _rejoin(self) -> None:
-        node, disk = self._node, self._node.disk
+        node = self._node
+        disk = self._node.disk
         node.open = False
         self.machine = Rejoin(
             node.name,
@@ -256,7 +265,8 @@ class Membership:
         self._feed(Begin())
 
     def _feed(self, event: RejoinEvent) -> None:
-        node, machine = self._node, self.machine
+        node = self._node
+        machine = self.machine
         if machine is None:
             return
         before = machine.step
@@ -285,7 +295,8 @@ class Membership:
             self._feed(Tick())
 
     def _send_request(self, peer: "Node", message: Enrol | AcceptorRecords, epoch: int) -> None:
-        node, sim = self._node, self._node.sim
+        node = self._node
+        sim = self._node.sim
         if not self.in_reach(peer) or not peer.member or node.epoch != epoch:
             return
         if isinstance(message, Enrol):
@@ -327,7 +338,9 @@ class Membership:
 
     def _learn(self, wanted: Restore) -> str:
         """Copies history from any node that has it, and falls back to a snapshot (R4.3, K9)."""
-        node, disk, sim = self._node, self._node.disk, self._node.sim
+        node = self._node
+        disk = self._node.disk
+        sim = self._node.sim
         for peer in (sim.nodes[name] for name in wanted.holders):
             here = disk.register.position
             if here.version >= wanted.committed.version:
@@ -351,7 +364,8 @@ class Membership:
         return "" if disk.register.position.version >= wanted.committed.version else "nobody in reach has that history"
 
     def _skip(self, peer: "Node", wanted: Restore) -> None:
-        node, disk = self._node, self._node.disk
+        node = self._node
+        disk = self._node.disk
         here = disk.register.position
         snapshot = snapshot_of(peer, here, {wanted.committed})
         if snapshot is None or node.get(snapshot.register.needs(here.version), ()):
@@ -367,7 +381,8 @@ class Membership:
 
     def _take_over(self, wanted: Restore) -> str:
         """Restores the promise and the accepted change from ``wanted``, including their ballots. Sends no vote."""
-        node, disk = self._node, self._node.disk
+        node = self._node
+        disk = self._node.disk
         accepted = wanted.accepted
         change = accepted.change if accepted is not None else None
         if change is not None and change.base == disk.register.position and not disk.holds(change.packs):
@@ -393,7 +408,8 @@ class Membership:
                 disk.enrolled[peer] = (number, "")
 
     def _clear(self, effect: Clear) -> None:
-        node, disk = self._node, self._node.disk
+        node = self._node
+        disk = self._node.disk
         self.keep(effect.incarnations)
         disk.unrestored = node.sim.placed
         founders = {uuid for _, record in self._heard.values() for uuid in record.founders}

@@ -36,7 +36,8 @@ class Mover:
             self._node.after(sim.conditions.direct_delay(), self._poll, sim.nodes[name], effect.base, until)
 
     def _poll(self, peer: "Node", base: Position, until: float) -> None:
-        node, sim = self._node, self._node.sim
+        node = self._node
+        sim = self._node.sim
         if self._answers(peer):
             if peer.disk.is_whole(base.version):
                 node.after(sim.conditions.answer_delay(), node.feed, Ready(peer.name, base))
@@ -52,7 +53,9 @@ class Mover:
 
     def leave(self) -> None:
         """Drops the node's copy of the repository, if allowed. Restarts the node to cancel its pending work."""
-        node, sim, register = self._node, self._node.sim, self._node.register
+        node = self._node
+        sim = self._node.sim
+        register = self._node.register
         if node.name in register.voters.nodes or not register.position.version or node.disk.tail or node.disk.failed:
             return
         voters = (sim.nodes[name] for name in register.voters.nodes)

@@ -67,7 +67,8 @@ class Reader:
     # ------------------------------------------------------------ questions
 
     def query(self, then: Callable[[Answers], None]) -> None:
-        node, sim = self._node, self._node.sim
+        node = self._node
+        sim = self._node.sim
         own = {} if node.disk.aside or node.voter.abstains else {node.name: node.status()}
         question = Question(then, own, node.register.voters, node.register.position)
         if self._enough(question):
@@ -78,7 +79,8 @@ class Reader:
         node.after(ASK_TIMEOUT_S, self._give_up, question)
 
     def _on_query(self, peer: "Node", question: Question, epoch: int) -> None:
-        node, sim = self._node, self._node.sim
+        node = self._node
+        sim = self._node.sim
         if question.closed or not node.reaches(peer):
             return
         if (left_s := peer.paused_until - sim.now) > 0:
@@ -134,7 +136,8 @@ class Reader:
         self.query(lambda answers: self._known(reading, answers))
 
     def _known(self, reading: Reading, answers: Answers) -> None:
-        node, sim = self._node, self._node.sim
+        node = self._node
+        sim = self._node.sim
         if not answers:
             self._later(reading, reading.pause_s)
             return

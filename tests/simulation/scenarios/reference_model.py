@@ -26,7 +26,8 @@ class ReferenceModel:
         """The voter set in force at each version."""
         self.labeled = 0
         self._exists = False
-        self._name, self._head = "", DEFAULT_HEAD
+        self._name = ""
+        self._head = DEFAULT_HEAD
         self._refs: dict[RefName, Ref] = {}
         self._packs: dict[str, ListedPack] = {}
         self._joined: dict[str, set[str]] = {}
@@ -42,13 +43,17 @@ class ReferenceModel:
 
     def apply(self, change: Change) -> str:
         """Applies a change. Returns a description of the problem if the change is invalid."""
-        position, before = change.position, self.objects(self._packs)
+        position = change.position
+        before = self.objects(self._packs)
         if change.kind is ChangeKind.CREATE:
             self._name, self._head = change.name, change.requests[0].head or DEFAULT_HEAD
         elif change.kind is ChangeKind.DELETE:
             self._refs, self._packs, self.deleted_at_version = {}, {}, position.version
-            self._marked, self._had = 0, set()
-            self._files, self._dropped, self._locks = {}, 0, {}
+            self._marked = 0
+            self._had = set()
+            self._files = {}
+            self._dropped = 0
+            self._locks = {}
         elif change.kind is ChangeKind.MARK:
             self._marked, self._stays[position.version] = position.version, self.reached(self._refs) & before
         elif handover := change.requests[0].handover:
@@ -92,7 +97,8 @@ class ReferenceModel:
         return "" if prepared or change.value == value else "names another value than all history leads to"
 
     def _hand_over(self, new: VoterSet) -> str:
-        old, self.voters = self.voters, new
+        old = self.voters
+        self.voters = new
         if new.number != old.number + 1 or new.nodes_version < old.nodes_version:
             return "hands over by outdated knowledge"
         newcomers = set(new.nodes) - set(old.nodes)

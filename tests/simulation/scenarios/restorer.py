@@ -26,7 +26,8 @@ class Restorer:
         self._node = node
 
     def query(self) -> None:
-        node, sim = self._node, self._node.sim
+        node = self._node
+        sim = self._node.sim
         if not node.disk.unrestored:
             return
         pages: dict[NodeId, AcceptorPage] = {}
@@ -43,7 +44,8 @@ class Restorer:
             node.after(node.sim.conditions.answer_delay(), self._answered, peer, page, pages)
 
     def _answered(self, peer: "Node", page: AcceptorPage, pages: dict[NodeId, AcceptorPage]) -> None:
-        node, sim = self._node, self._node.sim
+        node = self._node
+        sim = self._node.sim
         if not (node.disk.unrestored and page.granted and node.membership.believes(peer, page)):
             return
         pages[peer.name] = page

@@ -193,7 +193,8 @@ class Script:
 
     def _do_wipe(self, name: str) -> None:
         """Kills the node and erases its disk, so that the node restarts with an empty disk."""
-        sim, node = self.sim, self.sim.nodes[NodeId(name)]
+        sim = self.sim
+        node = self.sim.nodes[NodeId(name)]
         if node.up:
             node.crash()
         sim.invariants.destroyed(node.name, node.disk)
@@ -264,7 +265,8 @@ class Script:
         self._rule("echo", kind, sender, to, "1")
 
     def _do_release(self, order: str = "") -> None:
-        held, self._conditions.held = self._conditions.held, []
+        held = self._conditions.held
+        self._conditions.held = []
         for sender, to, message in reversed(held) if order else held:
             self.sim.nodes[sender].deliver(to, message)
 

@@ -97,7 +97,8 @@ class Simulator:
 
     def run(self, until: float) -> None:
         """Runs everything that is due by ``until``."""
-        heap, pop = self._heap, heapq.heappop
+        heap = self._heap
+        pop = heapq.heappop
         while heap and heap[0][0] <= until:
             self.now, _, what, args = pop(heap)
             what(*args)

@@ -24,7 +24,9 @@ if TYPE_CHECKING:
 
 def history_of(peer: "Node", since: int) -> HistoryPage:
     """Returns a peer's history up to the first missing version. The page is empty if the caller needs a snapshot instead."""
-    sim, register, rows = peer.sim, peer.disk.register, peer.disk.history[since:]
+    sim = peer.sim
+    register = peer.disk.register
+    rows = peer.disk.history[since:]
     entries = tuple(filter(None, takewhile(bool, rows)))
     sim.occasions[Occasion.HISTORY_MISSING] += len(entries) < len(rows)
     far = len(rows) > sim.conditions.far
@@ -33,7 +35,8 @@ def history_of(peer: "Node", since: int) -> HistoryPage:
 
 def snapshot_of(peer: "Node", here: Position, known_committed: Collection[Position]) -> Snapshot | None:
     """Returns a snapshot of the peer's current value, if it passes verification and is newer than ``here``."""
-    sim, disk = peer.sim, peer.disk
+    sim = peer.sim
+    disk = peer.disk
     if disk.register.position.version <= here.version:
         return None
     entry = disk.history[-1]
@@ -53,7 +56,8 @@ def snapshot_of(peer: "Node", here: Position, known_committed: Collection[Positi
 
 def _false(peer: "Node", honest: Snapshot) -> SnapshotPage | None:
     """Returns a falsified snapshot page, or ``None`` if the peer is honest or has nothing to falsify."""
-    lie, doubt = peer.sim.conditions.lie(), peer.disk.record.in_doubt
+    lie = peer.sim.conditions.lie()
+    doubt = peer.disk.record.in_doubt
     if lie is Lie.REF and honest.register.refs:
         return structs.replace(page := honest.page(0), refs=page.refs[1:])
     if lie is Lie.PACK and honest.register.packs:

@@ -20,7 +20,8 @@ def test_every_push_is_accepted_within_a_few_turns(nodes: int, clients: int, hop
 @pytest.mark.slow
 def test_concurrent_pushes_are_mostly_delegated_to_one_owner() -> None:
     crowd = Crowd(5, 10, 0.06, delegations=True, hops=200).run()
-    pushes, sent = len(crowd.waits_s), crowd.uneven.sent
+    pushes = len(crowd.waits_s)
+    sent = crowd.uneven.sent
     assert crowd.refused == 0
     assert sent["Delegate"] > pushes / 2
     assert sent["Claim"] < pushes / 5, "a claim is four messages"

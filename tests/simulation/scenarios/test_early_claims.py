@@ -66,7 +66,9 @@ class Cluster:
             self.announce(number)
             self.wait(PACKING_S)
         self._pushes += 1
-        txn, began_at, invariants = TxnId(f"t{self._pushes}"), self.sim.now, self.sim.invariants
+        txn = TxnId(f"t{self._pushes}")
+        began_at = self.sim.now
+        invariants = self.sim.invariants
         self.sim.nodes[NodeId(f"node-{number}")].submit(txn, ChangeKind.UPDATE, (update(txn, "-", txn),))
         while txn not in invariants.outcomes:
             self.wait(HOP_S / 4)

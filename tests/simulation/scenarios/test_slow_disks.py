@@ -63,7 +63,8 @@ def test_a_push_waits_no_longer_than_the_limit():
 
 
 def test_a_push_is_given_up_at_the_deadline_after_slow_voters_fall_silent():
-    sim, timing = cluster(0.001, 30.0, 30.0), Timing()
+    sim = cluster(0.001, 30.0, 30.0)
+    timing = Timing()
     sim.after(5.0, sim.conditions.away.update, {B, C})
     kind, waited_s = push(sim, A, "t")
     assert kind is OutcomeKind.ABORTED
@@ -139,7 +140,8 @@ def test_a_hung_coordinator_that_misses_a_voter_gives_way_before_the_limit():
 def test_a_crowd_needs_no_more_attempts_on_slow_disks_or_far_apart(hop_s, sync_s, delegations):
     round_s = sync_s + 2 * hop_s
     crowd = Crowd(3, 9, hop_s, delegations=delegations, hops=int(25 * round_s / hop_s), sync_s=sync_s).run()
-    pushes, sent = len(crowd.waits_s), crowd.uneven.sent
+    pushes = len(crowd.waits_s)
+    sent = crowd.uneven.sent
     assert crowd.refused == 0
     assert sent["Abort"] <= 4
     if delegations:

@@ -25,7 +25,8 @@ def genuine(node: NodeId, message: bytes, signature: bytes) -> bool:
 
 def founding_certificate(change: Change, voters: VoterSet) -> Certificate:
     """Returns a certificate for the initial history. The first node is the coordinator, and all nodes have voted yes."""
-    ballot, quorum = Ballot(1, voters.nodes[0], 1), voters.majority
+    ballot = Ballot(1, voters.nodes[0], 1)
+    quorum = voters.majority
 
     def signed(kind: StatementKind, node: NodeId) -> SignedVote:
         statement = Statement(kind, REPOSITORY, voters.digest, quorum, change.position, ballot, 1)

@@ -79,7 +79,8 @@ def _set_role(e, roles, name, kind, role):
 def link(name, subject, *, add):
     def effect(e):
         e.require_admin()
-        account, logins = e.find(name, "user"), e.model.logins
+        account = e.find(name, "user")
+        logins = e.model.logins
         e.require(logins.get(subject, account) == account)
         e.model.logins = {each: holder for each, holder in logins.items() if add or holder != account} | {subject: account}
 
@@ -185,8 +186,10 @@ def fork_as_member(parent, name, number):
     """Forks to a name that was never used. If it is the name of a wiki, its repository must exist."""
 
     def effect(e):
-        original, owner = e.find(parent), e.find(name.partition("/")[0])
-        role, group = rank_of(e.model, e.caller, owner), e.model[owner]
+        original = e.find(parent)
+        owner = e.find(name.partition("/")[0])
+        role = rank_of(e.model, e.caller, owner)
+        group = e.model[owner]
         e.require(e.caller.may == ADMIN and rank_of(e.model, e.caller, original) >= WRITE)
         e.require(role == ADMIN or (role == WRITE and group.writers_create and not group.rules))
         if name.endswith(".wiki"):
@@ -233,13 +236,15 @@ def restored(e, number, saved, name):
     if e.model.is_taken(name):
         return
     copy = deepcopy(saved)
-    copy.visibility, copy.grants = "private", {}
+    copy.visibility = "private"
+    copy.grants = {}
     _name(e, number, copy, name)
     e.model.forget_removed()
 
 
 def _move(e, number, name, keep_access):
-    repository, owner = e.model[number], _owner_in(e, name, e.model[number])
+    repository = e.model[number]
+    owner = _owner_in(e, name, e.model[number])
     e.require_admin(owner)
     if owner != repository.owner and not keep_access:
         repository.grants = {}
@@ -254,7 +259,11 @@ def _owner_in(e, name, repository):
 
 
 def _name(e, number, repository, name):
-    model, owner, short = e.model, _owner_in(e, name, repository), name.partition("/")[2]
+    model = e.model
+    owner = _owner_in(e, name, repository)
+    short = name.partition("/")[2]
     e.require(all(each == number or (model[each].owner, model[each].name) != (owner, short) for each in model.having()))
-    repository.owner, repository.name, model.repositories[number] = owner, short, repository
+    repository.owner = owner
+    repository.name = short
+    model.repositories[number] = repository
     model.register(number)

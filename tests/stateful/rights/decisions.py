@@ -42,7 +42,8 @@ class Request(NamedTuple):
 
 
 def allows(model, credential, request):
-    caller, repository = caller_of(model, credential), model[request.repository]
+    caller = caller_of(model, credential)
+    repository = model[request.repository]
     rank = rank_of(model, caller, request.repository) if repository.state == "live" else NONE
     if request.action in ("read", "administer"):
         return rank >= (READ if request.action == "read" else ADMIN)

@@ -16,7 +16,8 @@ from tests.stateful.scenario import require
 
 def depart(kind, action, name, *, revoke=False, successor=""):
     def effect(e):
-        model, leaver = e.model, e.model.names[name]
+        model = e.model
+        leaver = e.model.names[name]
         if model.exists(leaver) or action == "disable" or not (revoke or successor):
             e.find(name, kind)
         heir = successor and e.find(successor, "user")
@@ -52,7 +53,8 @@ def _hand_over(model, heir, changes):
     gains = [each for each in changes if each["after"] and each["setting"] in ("members", "grants", "protect")]
     for change in gains:
         require(change["record"] in model.names, f"the hand-over changes what does not exist: {change['text']}")
-        target, setting = model.names[change["record"]], change["setting"]
+        target = model.names[change["record"]]
+        setting = change["setting"]
         is_due = _lacks_pusher(model, target, change["name"]) if setting == "protect" else not _has_admin(model, target)
         is_due &= setting == "protect" or (change["name"], change["after"]) == (name, "admin")
         require(is_due, f"the hand-over gives a right that the manual does not name: {change['text']}")

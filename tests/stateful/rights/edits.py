@@ -35,7 +35,8 @@ class Editing:
     """One command's access to the model. Like the command, it knows only names, whose meaning another command may change."""
 
     def __init__(self, model, by, result=None):
-        self.model, self.caller = model, caller_of(model, by)
+        self.model = model
+        self.caller = caller_of(model, by)
         self.result = result if result and not result.code else None
         """What the command has printed, if it has succeeded."""
         self.renamed = []
@@ -43,7 +44,8 @@ class Editing:
 
     def find(self, name, kind=None):
         """Returns the number of an existing repository or owner."""
-        model, number = self.model, self.model.names.get(name)
+        model = self.model
+        number = self.model.names.get(name)
         self.require(number is not None and model.exists(number) and kind in (None, getattr(model[number], "kind", None)))
         if model.name_of(number) != name:
             self.renamed.append(model.name_of(number))
@@ -77,7 +79,9 @@ def perform(s, *edits):
     for edit, result in zip(edits, results, strict=True):
         if edit.token and not result.code:
             s.secrets[edit.token] = result.json["token"]
-    shown, possible, problems = s.shown(), [], []
+    shown = s.shown()
+    possible = []
+    problems = []
     variants = product(*([edit, *[edit._replace(effect=edit.alternative)] * bool(edit.alternative)] for edit in edits))
     for order in (order for each in variants for order in permutations(zip(each, results, strict=True))):
         try:

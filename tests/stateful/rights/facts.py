@@ -11,7 +11,8 @@ def of_model(model):
 
 
 def _of_entity(model, number):
-    name, found = model.name_of(number), model[number]
+    name = model.name_of(number)
+    found = model[number]
     yield getattr(found, "kind", "repository"), name
     yield from ((flag, name) for flag in _FLAGS if getattr(found, flag, False))
     if getattr(found, "visibility", "private") != "private":
@@ -63,7 +64,8 @@ def _of_record(name, record, present):
 
 def changed(facts, changes):
     """Returns the facts after the ``changes`` that a command has listed."""
-    facts, gone = set(facts), {each["record"] for each in changes if (each["setting"], each["after"]) == ("kind", "removed")}
+    facts = set(facts)
+    gone = {each["record"] for each in changes if (each["setting"], each["after"]) == ("kind", "removed")}
     for change in (each for each in changes if not each.get("trashed")):
         before, after = (set(_of_record(change["record"], _record(change, change[side]), list)) for side in ("before", "after"))
         facts = facts - (before - after) | (after - before)  # both sides may still have a removed name

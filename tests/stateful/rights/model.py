@@ -24,7 +24,9 @@ class Credential(NamedTuple):
         return f"the {self.kind} {self.name}".strip()
 
 
-GUEST, OPERATOR, ADAS_TOKEN = Credential("guest"), Credential("operator"), Credential("token", "test")
+GUEST = Credential("guest")
+OPERATOR = Credential("operator")
+ADAS_TOKEN = Credential("token", "test")
 
 
 class Token(NamedTuple):

@@ -11,7 +11,9 @@ FIRST = Commit(1, None, b"first", False, "")
 SECOND = Commit(2, FIRST, b"second", False, "")
 COMMITS = FIRST, SECOND, Commit(3, SECOND, b"third", False, ""), Commit(4, FIRST, b"aside", False, "")
 """Every repository has these commits, so a push needs no objects."""
-RELEASE, BOT, TAG = "refs/heads/release/1", "refs/heads/bot/update", "refs/tags/v1"
+RELEASE = "refs/heads/release/1"
+BOT = "refs/heads/bot/update"
+TAG = "refs/tags/v1"
 REFS = MAIN, RELEASE, BOT, TAG
 KINDS = "read", "push", "force-push", "delete", "report", "administer"
 REFUSALS = 401, 403, 404
@@ -25,7 +27,9 @@ def situation_of(kind, is_allowed):
 
 def sample(s, before):
     """Tests some decisions. ``before`` is the model at the start of the step."""
-    model, changed, unchanged = s.model, defaultdict(list), defaultdict(list)
+    model = s.model
+    changed = defaultdict(list)
+    unchanged = defaultdict(list)
     for credential in (GUEST, *s.credentials(revoked=True)):
         for request in _requests(model, before, credential):
             is_allowed = allows(model, credential, request)
@@ -53,10 +57,12 @@ def _requests(model, before, credential):
 
 def probe(s, credential, request, state=None):
     """Sends the request, compares the answer with the model, and returns whether it was allowed."""
-    model, repository = s.model, s.model[request.repository]
+    model = s.model
+    repository = s.model[request.repository]
     if request.action == "update" and repository.refs.get(request.ref) == request.commit:
         return True
-    kind, is_allowed = kind_of(model, request), allows(model, credential, request)
+    kind = kind_of(model, request)
+    is_allowed = allows(model, credential, request)
     state = state or s.pick(("success", "success", "failure"))
     name, was_allowed, answer = send(s, credential, request, state)
     said = f"{credential} may{'' if is_allowed else ' not'} {kind} {request.ref} {request.commit or ''} in {name}"
@@ -72,7 +78,9 @@ def probe(s, credential, request, state=None):
 
 def send(s, credential, request, state=""):
     """Returns the name that was used, whether the request succeeded, and the answer. The model follows a ref that has moved."""
-    name, repository, ref = s.name(request.repository), s.model[request.repository], request.ref
+    name = s.name(request.repository)
+    repository = s.model[request.repository]
+    ref = request.ref
     headers = {"Authorization": f"Bearer {secret}" if (secret := s.secret_of(credential)) else None}
     if request.action == "read":
         answer = s.send("GET", f"/{name}.git/info/refs?service=git-upload-pack", headers=headers)

@@ -19,7 +19,10 @@ REVOKED_MAX = 4
 
 
 class RightsScenario(Scenario):
-    rules, length, scenarios_min, begins_with_missing = RULES, 45, 1, True
+    rules = RULES
+    length = 45
+    scenarios_min = 1
+    begins_with_missing = True
     situations = SITUATIONS
 
     def __init__(self, cluster, counts):
@@ -35,15 +38,18 @@ class RightsScenario(Scenario):
         """The holder of the credential, the repository and the ref of each acknowledged push to this cluster."""
         self.probed = set()
         """The kinds of requests that have been sent, each with its decision."""
-        self._before, self._chosen = Model(), {}
+        self._before = Model()
+        self._chosen = {}
 
     def begin(self):
         self.cluster.found()
         self._push_template()
-        model, accounts = self.model, [self._add(name, "user") for name in ("bob", "carol", "dave", "erin")]
+        model = self.model
+        accounts = [self._add(name, "user") for name in ("bob", "carol", "dave", "erin")]
         patch = {}
         for account in accounts:
-            name, label = model[account].name, f"token-{next(self.numbers)}"
+            name = model[account].name
+            label = f"token-{next(self.numbers)}"
             model.tokens[label], self.secrets[label] = Token(account, "all"), f"gqt_{label}"
             patch[name] = {"kind": "user", "tokens": {label: {"sha256": sha256_of(self.secrets[label]), "may": "all"}}}
         for name in ("acme", "qa"):
@@ -61,7 +67,8 @@ class RightsScenario(Scenario):
         kept = {f"refs/kept/{commit.number}": commit for commit in probes.COMMITS[2:]}
         objects = [each for commit in probes.COMMITS for each in commit.objects]
         for ref, commit in (TEMPLATE_REFS | kept).items():
-            body, objects = push_request(ref, None, commit, objects), ()
+            body = push_request(ref, None, commit, objects)
+            objects = ()
             self.must(
                 "POST", f"/{TEMPLATE}.git/git-receive-pack", body, {"Content-Type": "application/x-git-receive-pack-request"}
             )
@@ -72,7 +79,8 @@ class RightsScenario(Scenario):
         return number
 
     def take(self, step):
-        self._before, self._chosen = deepcopy(self.model), {}
+        self._before = deepcopy(self.model)
+        self._chosen = {}
         with issuer.published_key():
             self._replenish()
             super().take(step)
@@ -94,7 +102,8 @@ class RightsScenario(Scenario):
 
     def shown(self):
         """Returns the cluster's facts."""
-        repositories, records = self.listed().keys() - {TEMPLATE}, self.read("/access")["records"]
+        repositories = self.listed().keys() - {TEMPLATE}
+        records = self.read("/access")["records"]
         return facts.of_cluster({name: each for name, each in records.items() if name != TEMPLATE}, repositories)
 
     def require_as_modeled(self, when):

@@ -27,10 +27,12 @@ def prune(s):
         back_up(s, 30)
         s.write_randomly(2)
         back_up(s, 30)
-    keep, before = s.pick((1, 1, 2)), _files(s)
+    keep = s.pick((1, 1, 2))
+    before = _files(s)
     planned = s.cluster.operate("backup", "prune", folder_of(s), "--keep", keep, "--dry-run", "--json")
     require(not planned.code and _files(s) == before, f"the dry run failed, or changed the folder: {planned.err}")
-    numbers, result = set(s.backups.saved), _run(s, "backup", "prune", folder_of(s), "--keep", keep, keep=keep)
+    numbers = set(s.backups.saved)
+    result = _run(s, "backup", "prune", folder_of(s), "--keep", keep, keep=keep)
     require(not result.code, f"pruning failed: {result.err}")
     require(numbers - s.backups.saved.keys() == set(planned.json["removed"]), "the dry run named other backups")
 
@@ -106,14 +108,17 @@ def _run(s, *arguments, keep=None):
 
 def _follow_folder(s):
     """Updates the model to the backups that the folder has now, and checks what was removed."""
-    backups, numbers = s.backups, {int(file.stem) for file in folder_of(s).glob("backups/*.json")}
+    backups = s.backups
+    numbers = {int(file.stem) for file in folder_of(s).glob("backups/*.json")}
     note_recovered(s)
     for number in numbers - backups.saved.keys():
         saved = backups.saved[number] = deepcopy(s.model)
         for name in [name for name, repository in saved.unfinished.items() if is_copy_of(s, name, repository)]:
             saved.live[name] = saved.unfinished.pop(name)  # only its settings were missing
-            saved.live[name].settings, saved.live[name].set_at = {}, {}
-    before, removed = backups.writes, backups.saved.keys() - numbers
+            saved.live[name].settings = {}
+            saved.live[name].set_at = {}
+    before = backups.writes
+    removed = backups.saved.keys() - numbers
     for number in removed:
         del backups.saved[number]
     only_copies = (before - backups.writes) & backups.lost

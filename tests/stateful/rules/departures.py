@@ -9,7 +9,8 @@ from tests.stateful.scenario import require
 
 @rule(1)
 def join_and_leave(s):
-    name, account = s.repository()[0], f"leaver{next(s.numbers)}"
+    name = s.repository()[0]
+    account = f"leaver{next(s.numbers)}"
     s.cluster.start_node()
     s.doubt()
     s.must("PATCH", "/access", {account: {"kind": "user"}, name: {"grants": {account: "admin"}}})

@@ -52,7 +52,8 @@ def lose_all_disks(s):
 
 def _replace_model(s, model):
     s.backups.lost |= s.model.writes
-    s.model, s.backups.cluster_replaced = model, True
+    s.model = model
+    s.backups.cluster_replaced = True
     backups.note_recovered(s)
     s.doubt()
 

@@ -11,7 +11,8 @@ PERIODS_S = (3 * 3600, 2 * DAY_S, 6 * DAY_S, 20 * DAY_S, 250 * DAY_S, 410 * DAY_
 ERRORS_S = (2 * 3600, 20 * DAY_S, *[500 * DAY_S] * 4)
 TRASH_INTERVAL_S = 62
 """Nodes look for expired repositories once a minute."""
-AHEAD, BEHIND = situation("a clock is ahead"), situation("a clock is behind")
+AHEAD = situation("a clock is ahead")
+BEHIND = situation("a clock is behind")
 UNDECIDED = situation("a node starts with a wrong clock while another is stopped", "skew_clock")
 
 
@@ -53,7 +54,8 @@ def start_node(s):
 @rule(3)
 def skew_clock(s):
     """Makes one clock wrong, in one direction and then perhaps in the other, and sends writes through its node."""
-    cluster, node = s.cluster, s.pick(NODES)
+    cluster = s.cluster
+    node = s.pick(NODES)
     if s.chance(0.75) or cluster.stopped == node:
         cluster.stop_node(s.pick(each for each in NODES if each != node))
     for sign in s.rng.sample((1, -1), s.pick((1, 2, 2))):

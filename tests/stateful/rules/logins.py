@@ -9,13 +9,17 @@ SUBJECTS = ("00u1", "ada@example.org", "-pairwise")
 @rule(1)
 def change_logins(s):
     for _ in range(3):
-        subject, logins = s.pick(SUBJECTS), s.model.logins
+        subject = s.pick(SUBJECTS)
+        logins = s.model.logins
         if subject in logins and s.chance(0.7):
-            words, s.model.logins = ("unlink",), logins - {subject}
+            words = ("unlink",)
+            s.model.logins = logins - {subject}
         elif s.chance(0.8):
-            words, s.model.logins = ("link", "--add"), logins | {subject}
+            words = ("link", "--add")
+            s.model.logins = logins | {subject}
         else:
-            words, s.model.logins = ("link",), {subject}
+            words = ("link",)
+            s.model.logins = {subject}
         s.cluster.must("user", *words, "ada", "corp", "--", subject)
 
 

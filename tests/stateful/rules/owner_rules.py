@@ -13,7 +13,8 @@ def require_a_status_for_a_group(s):
     owner = f"ruled-{(number := next(s.numbers))}"
     s.must("PATCH", "/access", {owner: {"kind": "group", "protect": settings.RULES}})
     s.must("POST", "/repos", {"repo_id": (name := f"{owner}/own")})
-    s.model.live[name], s.focus = Repository(number, {number}), name
+    s.model.live[name] = Repository(number, {number})
+    s.focus = name
     commit = refs.push_commit(s)
     if s.chance(0.5):
         s.cluster.must("group", "rename", owner, f"{owner}-new")

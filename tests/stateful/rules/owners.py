@@ -15,7 +15,8 @@ def rename_account(s):
     shared, repository = s.repository()
     if "grants" in repository.settings:
         raise NoEffect
-    old, new = f"old-{(number := next(s.numbers))}", f"new-{number}"
+    old = f"old-{(number := next(s.numbers))}"
+    new = f"new-{number}"
     s.must("PATCH", "/access", {old: {"kind": "user"}, shared: {"grants": {old: "write"}}})
     token = s.must("POST", "/tokens", {"for": old, "name": "laptop"}).json["token"]
     s.must("POST", "/repos", {"repo_id": f"{old}/own"})

@@ -53,9 +53,11 @@ def delete_release(s):
 @rule(5, writes=True)
 def upload_asset(s, key=None, file_name=None, label=""):
     name, key, release = _some_release(s, key)
-    file_name, content = file_name or s.pick(ASSET_NAMES), s.rng.randbytes(10 if label else s.pick((10, 500, 20_000)))
+    file_name = file_name or s.pick(ASSET_NAMES)
+    content = s.rng.randbytes(10 if label else s.pick((10, 500, 20_000)))
     path = f"/api/v3/repos/{name}/releases/{key}/assets?name={quote(file_name)}&label={quote(label)}"
-    size_bytes, kind = len(content) + len(file_name) + len(label) + OVERHEAD_BYTES, {"Content-Type": "application/octet-stream"}
+    size_bytes = len(content) + len(file_name) + len(label) + OVERHEAD_BYTES
+    kind = {"Content-Type": "application/octet-stream"}
     checks = {"invalid": file_name in release.assets, "too_large": _is_nearly_full(s.model.live[name], 1000)}
     asset = s.write(name, "POST", path, content, kind, size_bytes=size_bytes, **checks).json
     release.assets[file_name] = asset["id"], content
@@ -88,14 +90,18 @@ def import_release(s):
 def import_asset(s):
     """The same change removes an asset of the same name."""
     name, key, release = _some_release(s)
-    file_name, content = s.pick([*release.assets] or ASSET_NAMES), s.rng.randbytes(s.pick((10, 20_000)))
+    file_name = s.pick([*release.assets] or ASSET_NAMES)
+    content = s.rng.randbytes(s.pick((10, 20_000)))
     imported, shown = _origin(s, "uploader")
     query = {"name": file_name, "imported": json.dumps(imported), "digest": f"sha256:{sha256(content).hexdigest()}"}
     query |= {"replaces": release.assets[file_name][0]} if file_name in release.assets else {}
-    path, kind = f"/api/v3/repos/{name}/releases/{key}/assets?{urlencode(query)}", {"Content-Type": "application/octet-stream"}
-    size_bytes, too_large = len(content) + len(file_name) + 2 * OVERHEAD_BYTES, _is_nearly_full(s.model.live[name], 1000)
+    path = f"/api/v3/repos/{name}/releases/{key}/assets?{urlencode(query)}"
+    kind = {"Content-Type": "application/octet-stream"}
+    size_bytes = len(content) + len(file_name) + 2 * OVERHEAD_BYTES
+    too_large = _is_nearly_full(s.model.live[name], 1000)
     asset = s.write(name, "POST", path, content, kind, size_bytes=size_bytes, too_large=too_large).json
-    release.assets[file_name], release.origins[asset["id"]] = (asset["id"], content), shown
+    release.assets[file_name] = (asset["id"], content)
+    release.origins[asset["id"]] = shown
 
 
 @rule(1)
@@ -122,7 +128,8 @@ def upload_many_assets(s):
 
 def _origin(s, role):
     """Returns the field ``imported`` of a request, and the fields that the API must show from then on."""
-    created_s, login = s.rng.randrange(1, 2**32), f"old-{s.rng.randrange(100)}"
+    created_s = s.rng.randrange(1, 2**32)
+    login = f"old-{s.rng.randrange(100)}"
     origin = {"id": s.text(8), "version": s.text(20), "created_ms": created_s * 1000}
     created_at = time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime(created_s))
     return origin | {"author": login}, {"imported": origin, "created_at": created_at, role: login}
@@ -141,7 +148,8 @@ def _save(s, name, key, changes, size_bytes):
     repository = s.model.live[name]
     old = repository.releases[key].fields if key else {"draft": True}
     new = old | changes
-    publishes, others = old["draft"] and not new["draft"], (each.fields for each in repository.releases.values())
+    publishes = old["draft"] and not new["draft"]
+    others = (each.fields for each in repository.releases.values())
     is_duplicate = publishes and any(each["tag_name"] == new["tag_name"] and not each["draft"] for each in others)
     make_latest = s.pick(("true", "false", "legacy")) if publishes else None
     body = changes | (
@@ -171,7 +179,8 @@ def _require_fields(shown, stored, what):
 
 @repository_check
 def check_releases(s, name, repository):
-    path, stored = f"/api/v3/repos/{name}/releases", repository.releases
+    path = f"/api/v3/repos/{name}/releases"
+    stored = repository.releases
     shown = {each["id"]: each for each in s.read(f"{path}?per_page=100")}
     require(shown.keys() == stored.keys(), f"{name} has the releases {sorted(shown)}, but {sorted(stored)} were stored")
     for key, release in stored.items():

@@ -27,7 +27,8 @@ def create_repository(s, name=None):
 
 @rule(2)
 def fork(s):
-    (parent, original), name = refs.with_commits(s), _free_name(s)
+    parent, original = refs.with_commits(s)
+    name = _free_name(s)
     s.must("POST", "/repos", {"repo_id": name, "from": parent})
     copy = Repository(number := next(s.numbers), {number}, original.head, dict(original.refs), parent=original.number)
     copy.allowed_bytes = original.allowed_bytes  # it shares the parent's packs
@@ -37,7 +38,8 @@ def fork(s):
 
 @rule(2)
 def rename(s):
-    (old, repository), new = s.repository(), s.pick(NAMES)
+    old, repository = s.repository()
+    new = s.pick(NAMES)
     if old == new:
         raise NoEffect
     answer = s.send("POST", f"/repos/{old}/rename", {"to": new})
@@ -88,7 +90,8 @@ def reuse_name(s):
 
 @rule(3)
 def undelete(s):
-    key, name = _kept(s), _free_name(s)
+    key = _kept(s)
+    name = _free_name(s)
     s.must("POST", f"/-/trash/{key}/undelete", {"to": name})
     _add(s, name, (trashed := s.model.trash.pop(key)).repository)
     s.model.hooks |= {each: {**hook, "repos": [name]} for each, hook in trashed.hooks.items()}
@@ -134,7 +137,8 @@ def _free_name(s):
 
 
 def _add(s, name, repository):
-    s.model.live[name], s.focus = repository, name
+    s.model.live[name] = repository
+    s.focus = name
     s.doubt(name)
 
 
@@ -149,7 +153,8 @@ def check_expiry(s):
 
 @cluster_check
 def check_trash(s):
-    trash, shown = s.model.trash, s.read("/-/trash")
+    trash = s.model.trash
+    shown = s.read("/-/trash")
     require(shown["days"] == s.model.trash_days, f"the trash keeps repositories for {shown['days']} days")
     listed = {each["id"]: each["repo_id"] for each in shown["repositories"]}
     for key in [key for key in trash if key not in listed]:

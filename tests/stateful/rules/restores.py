@@ -42,7 +42,8 @@ def restore_a_copy(s):
         s.attempt(repositories.fork)
         backups.back_up(s)
     number = max(s.backups.saved) if s.chance(0.5) else s.pick(s.backups.saved)
-    name, new = s.pick(s.backups.saved[number].live), f"acme/copy-{next(s.numbers)}"
+    name = s.pick(s.backups.saved[number].live)
+    new = f"acme/copy-{next(s.numbers)}"
     restore_fully(s, "--number", number, "--only", name, "--as", new)
 
 
@@ -101,7 +102,8 @@ def _interrupt_restore(s, about=""):
 def restore_fully(s, *options):
     """Restores, and runs the commands that a failure prints. Afterwards the cluster must have what the backup has."""
     arguments = "restore", str(backups.folder_of(s)), *map(str, options)
-    number, only = int(_option(arguments, "--number") or max(s.backups.saved)), _option(arguments, "--only")
+    number = int(_option(arguments, "--number") or max(s.backups.saved))
+    only = _option(arguments, "--only")
     wanted = {name: each for name, each in s.backups.saved[number].live.items() if only in (None, name)}
     result = _restore(s, arguments)
     require(not s.model.unfinished, f"the rerun exited with {result.code}, but {list(s.model.unfinished)} are incomplete")
@@ -125,7 +127,9 @@ def _restore(s, arguments):
     """Runs a restore, and adds what it has restored to the model."""
     if not (result := s.cluster.operate(*arguments, "--json")).out:
         return result
-    report, model, (records, hooks) = result.json, s.model, settings.shown_settings(s)
+    report = result.json
+    model = s.model
+    records, hooks = settings.shown_settings(s)
     failed = report["failed"].keys() - report["restored"]  # two backups may have different repositories under one name
     for name in sorted(s.listed().keys() - model.live.keys() - failed):
         if saved := _original_of(s, name, arguments, report):

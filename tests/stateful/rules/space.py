@@ -32,10 +32,12 @@ def fill_quota(s):
 @rule(3)
 def collect_garbage(s, now=None):
     """With ``now``, nothing unreachable stays. Otherwise everything stays that was reachable in the last 14 days."""
-    (name, repository), now = refs.with_commits(s), s.chance(0.6) if now is None else now
+    name, repository = refs.with_commits(s)
+    now = s.chance(0.6) if now is None else now
     if s.chance(0.7):
         s.attempt(refs.force_push)
-    path, before = f"/repos/{name}/sweep", _used_bytes(s, name)
+    path = f"/repos/{name}/sweep"
+    before = _used_bytes(s, name)
     if not (answer := s.send("POST", path, {"now": now})).ok:
         require(s.cluster.skewed and s.cluster.stopped, f"{name} was not swept: {answer}")
         raise NoEffect
@@ -72,6 +74,7 @@ def _used_bytes(s, name):
 
 @repository_check
 def check_storage(s, name, repository):
-    used, allowed = _used_bytes(s, name), repository.allowed_bytes
+    used = _used_bytes(s, name)
+    allowed = repository.allowed_bytes
     require(used <= allowed, f"{name} uses {used:,} bytes, but its writes explain only {allowed:,}")
     repository.allowed_bytes = min(allowed, used + content_bytes(repository) + REQUEST_BYTES)

@@ -20,8 +20,10 @@ def post_status(s, commit=None, context=None, length=20, states=STATES):
     name, repository = refs.with_commits(s)
     known = [each for each in repository.commits if each in repository.statuses]
     commit = commit or s.pick(known if known and s.chance(0.5) else repository.commits)
-    context, state = context or s.pick(CONTEXTS), s.pick(states)
-    body, size_bytes = {"context": context, "state": state, "description": s.text(length)}, length + STATUS_OVERHEAD_BYTES
+    context = context or s.pick(CONTEXTS)
+    state = s.pick(states)
+    body = {"context": context, "state": state, "description": s.text(length)}
+    size_bytes = length + STATUS_OVERHEAD_BYTES
     posted = s.write(name, "POST", f"/api/v3/repos/{name}/statuses/{commit.oid}", body, size_bytes=size_bytes).json
     s.require_present(posted["created_at"], f"a new status in {name}")
     statuses = repository.statuses.setdefault(commit, Statuses())
@@ -48,7 +50,9 @@ def post_many_statuses(s, length=None):
     _, repository = refs.with_commits(s)
     if len(repository.statuses) < 3:
         build_commits(s)
-    commit, contexts, length = s.pick(repository.commits), s.pick((2, 20)), length or s.pick((200, 1000))
+    commit = s.pick(repository.commits)
+    contexts = s.pick((2, 20))
+    length = length or s.pick((200, 1000))
     for number in range(s.pick((8, 14)) if length == 1000 else 8):
         post_status(s, commit, f"job {number % contexts}", length)
 
@@ -56,7 +60,8 @@ def post_many_statuses(s, length=None):
 @cluster_check
 def note_removable(s):
     for repository in (*s.model.live.values(), *(each.repository for each in s.model.trash.values())):
-        is_full, tips = sum(each.size_bytes for each in repository.statuses.values()) > STATUS_BYTES, repository.tips
+        is_full = sum(each.size_bytes for each in repository.statuses.values()) > STATUS_BYTES
+        tips = repository.tips
         for commit, statuses in repository.statuses.items():
             if commit not in tips and (is_full or time.time() - statuses.posted_at > KEEP_S):
                 statuses.removable |= statuses.latest.keys()
@@ -70,7 +75,8 @@ def check_statuses(s, name, repository):
             shown = {each["context"]: (each["state"], each["description"]) for each in combined["statuses"]}
             kept = {key: value for key, value in statuses.latest.items() if key in shown or key not in statuses.removable}
             require_equal(shown, kept, f"the statuses of {commit} in {name}")
-            worst, state = min(RANKS[state] for state, _ in statuses.latest.values()), combined["state"]
+            worst = min(RANKS[state] for state, _ in statuses.latest.values())
+            state = combined["state"]
             if len(kept) < len(statuses.latest):
                 s.counts[REMOVED] += not statuses.were_removed
                 statuses.were_removed = True

@@ -112,7 +112,8 @@ def http_backend(root: Path, workers: int, tls: Path | None = None) -> Iterator[
 @contextmanager
 def sshd(backend: Backend, public_key: str) -> Iterator[str]:
     """Runs OpenSSH's server on loopback, for the current user and this key. Yields the URL of the backend's root."""
-    root, (port,) = backend.root, free_ports(1)
+    root = backend.root
+    (port,) = free_ports(1)
     new_key(root / "host_key")
     (root / "authorized_keys").write_text(f"{public_key}\n")
     (root / "sshd.conf").write_text(SSHD.format(port=port, root=root))

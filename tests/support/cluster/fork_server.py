@@ -41,7 +41,9 @@ class ForkServer:
     """The client's side of the server, which ends with this process."""
 
     def __init__(self):
-        self._lock, self._process, self._works = threading.Lock(), None, False
+        self._lock = threading.Lock()
+        self._process = None
+        self._works = False
         self._environment = dict(os.environ)  # a test may have patched ``os.environ`` by the time that the server starts
 
     def is_ready_for(self, env):
@@ -84,7 +86,8 @@ class _Fork:
     """A child of the server. It is reaped only after this connection is closed, so its pid stays valid until then."""
 
     def __init__(self, address, command, env, cwd, out, err):
-        self._command, self._line = command, socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET)
+        self._command = command
+        self._line = socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET)
         self._line.connect(address)
         socket.send_fds(self._line, [json.dumps([command, dict(env), str(cwd)]).encode()], [out.fileno(), err.fileno()])
         self.pid = int(self._line.recv(16))
@@ -110,7 +113,8 @@ def _stat(pid):
 
 def _show_as(command, env):
     """Replaces what ``/proc`` shows as the command line and the environment of this process."""
-    libc, fields = ctypes.CDLL(None, use_errno=True), _stat("self")
+    libc = ctypes.CDLL(None, use_errno=True)
+    fields = _stat("self")
     libc.malloc.restype = libc.sbrk.restype = ctypes.c_void_p
     bounds = []
     for words in command, [f"{name}={value}" for name, value in env.items()]:

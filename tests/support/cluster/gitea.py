@@ -46,7 +46,8 @@ class Gitea:
 def gitea(program: str, more: str = "") -> Iterator[Gitea]:
     """Runs Gitea. ``more`` is appended to the ``[server]`` section of its settings. All other settings have their defaults."""
     with tempfile.TemporaryDirectory() as folder:
-        (port, ssh_port), ini = free_ports(2), Path(folder, "app.ini")
+        port, ssh_port = free_ports(2)
+        ini = Path(folder, "app.ini")
         ini.write_text(INI.format(port=port, ssh_port=ssh_port, more=more))
         user = "nobody" if os.getuid() == 0 else ""
         for path in (folder, ini) if user else ():

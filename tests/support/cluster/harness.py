@@ -407,7 +407,8 @@ class Cluster:
 
     def unread_connections(self, node: int) -> int:
         """Counts the connections from this process on which the node has unread bytes. Ignores peer connections."""
-        port, mine = self.base_port + node - 1, {each.laddr.port for each in psutil.Process().net_connections("tcp")}
+        port = self.base_port + node - 1
+        mine = {each.laddr.port for each in psutil.Process().net_connections("tcp")}
         rows = (line.split() for line in Path("/proc/net/tcp").read_text().splitlines()[1:])
         return sum(
             local.endswith(f":{port:04X}") and int(remote[-4:], 16) in mine and state == "01" and int(queues[-8:], 16) > 0

@@ -66,7 +66,8 @@ def _records(repositories: int) -> Iterator[tuple[str, bytes]]:
         members = {f"person-{each}": _membership(each) for each in range((owner - 1) % OWNERS, PEOPLE, OWNERS)}
         yield record(f"team-{owner}", kind="group", members=members)
     for number in (number for owner in range(OWNERS) for number in range(owner, repositories, OWNERS)):
-        about, grants = f"{_SUBJECTS[number % 7]} service {number}", {f"person-{number % PEOPLE}": _grant(number)}
+        about = f"{_SUBJECTS[number % 7]} service {number}"
+        grants = {f"person-{number % PEOPLE}": _grant(number)}
         yield record(name_of(number), about=about, public=is_public(number), grants=grants)
 
 
@@ -89,7 +90,9 @@ def _measured(path: Path) -> tuple[Digest, int]:
 
 async def add_records(config: Config, repositories: int, pack: PackRef, folder: Path, *, replay: bool) -> None:
     """Commits the records of ``write_pack``. With ``replay``, the node writes their tags to git's files when it starts."""
-    key, records, packs = ACCESS_REPOSITORY.key, _records(repositories), [pack]
+    key = ACCESS_REPOSITORY.key
+    records = _records(repositories)
+    packs = [pack]
     for suffix in (".pack", ".idx"):
         shutil.copy(folder / (pack.name + suffix), config.data_dir / f"{key}.git/objects/pack")
     journal = SqliteJournal.open(config.data_dir, node=config.me, cluster=config.cluster)
@@ -101,7 +104,8 @@ async def add_records(config: Config, repositories: int, pack: PackRef, folder: 
             asked = Request(txn, "bench", config.voters.nodes[0], AT_MS, updates, packs=tuple(packs))
             change = Change(key, position, ChangeKind.UPDATE, (asked,))
             await journal.write(CommitOp(key, change), at_ms=AT_MS)
-            position, packs = change.position, []
+            position = change.position
+            packs = []
         if not replay:
             await journal.mark_synced(key, position.version)
     finally:

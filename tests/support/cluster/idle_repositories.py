@@ -83,7 +83,8 @@ async def list_idlers(
     journal = SqliteJournal.open(config.data_dir, node=config.me, cluster=config.cluster)
     try:
         register = (await journal.load(ACCESS_REPOSITORY.key, config.voters)).register
-        blobs, position = {name: register.refs[entry_tag(name)].oid for name in set(map(like, numbers))}, register.position
+        blobs = {name: register.refs[entry_tag(name)].oid for name in set(map(like, numbers))}
+        position = register.position
         for first in range(0, len(numbers), per_change):
             batch = numbers[first : first + per_change]
             updates = tuple(RefUpdate(entry_tag(name_of(number)), ZERO_OID, blobs[like(number)]) for number in batch)
@@ -113,13 +114,15 @@ async def list_idlers_in_bulk(configs: Sequence[Config], numbers: range) -> None
         totals = Totals().counting(
             (tag, oid, None, row_sum("refs", ACCESS_REPOSITORY.key, tag, oid, None)) for tag, oid in listed
         )
-        blob, value = refs[entry_tag(SEED)].oid, str(refs[entry_tag(SEED)])
+        blob = refs[entry_tag(SEED)].oid
+        value = str(refs[entry_tag(SEED)])
         prefixes = [term.removesuffix(SEED) for term in terms_of(SEED, Entry(Listing(configs[0].voters.nodes)))]
         in_order = (number for owner in range(OWNERS) for number in numbers[owner::OWNERS])
         writing: asyncio.Future[list[None]] | None = None
         while names := list(map(name_of, islice(in_order, BULK_PAGE))):  # overlaps with the write of the previous page
             sums = {(tag := ENTRY_PREFIX + name): row_sum("refs", ACCESS_REPOSITORY.key, tag, blob, None) for name in names}
-            checksum, total = reduce(xor, sums.values()), sum(entry_hash(tag, value) for tag in sums)
+            checksum = reduce(xor, sums.values())
+            total = sum(entry_hash(tag, value) for tag in sums)
             totals = Totals(totals.rows + len(sums), totals.checksum ^ checksum, (totals.total + total) % MODULUS)
             terms = [prefix + name for prefix in prefixes for name in names]
             add_rows = partial(_add_rows, json.dumps(sums), blob, checksum, totals)
@@ -152,7 +155,8 @@ class Idlers:
 
     def __init__(self, voters: VoterSet, keys: Keys | None = None, content: tuple[str, bytes] | None = None) -> None:
         """``content`` is the commit and its pack. Instances that write the same repositories must use the same content."""
-        self._voters, self._keys = voters, keys
+        self._voters = voters
+        self._keys = keys
         tip, pack = content or commit(ZERO, "idle\n")
         with TemporaryDirectory() as folder:
             Path(folder, "one.pack").write_bytes(pack)
@@ -178,7 +182,8 @@ class Idlers:
             await journal.close()
 
     def _changes(self, number: int) -> tuple[Change, Change]:
-        name, by = name_of(number), self._voters.nodes[0]
+        name = name_of(number)
+        by = self._voters.nodes[0]
         creation = Request(TxnId(f"20270115-c{number:019}"), "anonymous", by, AT_MS, head=DEFAULT_HEAD)
         create = Change(RepoId(name), ORIGIN, ChangeKind.CREATE, (creation,), name, self._voters)
         update = RefUpdate(DEFAULT_HEAD, ZERO_OID, self._tip)
@@ -186,7 +191,8 @@ class Idlers:
         return create, Change(RepoId(name), create.position, ChangeKind.UPDATE, (request,))
 
     def _writes(self, journal: SqliteJournal, create: Change, push: Change) -> list["asyncio.Future[object]"]:
-        key, ballot = create.repository, Ballot(1, self._voters.nodes[0], 0)
+        key = create.repository
+        ballot = Ballot(1, self._voters.nodes[0], 0)
         writes = [
             journal.write(PromiseOp(key, ballot), at_ms=AT_MS),
             journal.write(CommitOp(key, create), at_ms=AT_MS, certificate=_certificate(create, self._voters, self._keys)),

@@ -141,7 +141,8 @@ def lab(
     """Yields a new cluster, and removes it afterwards. ``image`` is the RabbitMQ image, if the broker runs in Docker. If
     ``tokens`` is set, requests inside the block are made as an operator."""
     with tempfile.TemporaryDirectory(prefix="gitquorum-lab-") as folder:
-        home, output = Home(Path(folder) / "state"), Output(as_json=True)
+        home = Home(Path(folder) / "state")
+        output = Output(as_json=True)
         try:
             with acting_with(CredentialStore(home)):
                 options = UpOptions(nodes, free_port_range(port_offset(nodes) + 1), broker, image, access=access)

@@ -50,7 +50,9 @@ class Branch:
     """A branch that grows by one commit with each push."""
 
     def __init__(self, remote: Remote, name: str = "main") -> None:
-        self._remote, self._ref, self._tip = remote, f"refs/heads/{name}", ZERO
+        self._remote = remote
+        self._ref = f"refs/heads/{name}"
+        self._tip = ZERO
 
     def next_push(self) -> Callable[[], None]:
         """Creates one small commit now, and returns a function that pushes it."""

@@ -66,9 +66,11 @@ class ServiceMachine:
     """One machine. Its commands run in the test's process, unless ``python`` selects another installation of gitquorum."""
 
     def __init__(self, url: str = "", python: str = sys.executable) -> None:
-        self.url, self._python = url, python
+        self.url = url
+        self._python = python
         self.root = Path(tempfile.mkdtemp(prefix="gitquorum-machine-"))  # the service's user cannot enter pytest's folders
-        self.folder, self.unit = self.root / "srv/gitquorum", self.root / "etc/systemd/system/gitquorum.service"
+        self.folder = self.root / "srv/gitquorum"
+        self.unit = self.root / "etc/systemd/system/gitquorum.service"
         self.home = self.root / "root"
         for folder in (self.unit.parent, self.home):
             folder.mkdir(parents=True)
@@ -93,7 +95,8 @@ class ServiceMachine:
             command = [str(self.root / _GITQUORUM), *words]
             ran = run(command, self.environment | environment, self.home, ok=False, stdin=stdin.encode())
             return Result(ran.code, ran.out, ran.err)
-        out, err = io.StringIO(), io.StringIO()
+        out = io.StringIO()
+        err = io.StringIO()
         with (
             patch.dict(os.environ, self.environment | environment, clear=True),
             patch.object(sys, "stdin", io.TextIOWrapper(io.BytesIO(stdin.encode()))),

@@ -12,7 +12,8 @@ from tests.longruns.crash import seccomp
 
 
 def main(delay_s: float, command: list[str]) -> None:
-    program, listener = seccomp.pidfd_open(os.getpid()), seccomp.install(("fsync", "fdatasync"))
+    program = seccomp.pidfd_open(os.getpid())
+    listener = seccomp.install(("fsync", "fdatasync"))
     if os.fork():
         os.execv(command[0], command)
     while program not in select.select([program, listener], [], [])[0]:

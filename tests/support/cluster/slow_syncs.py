@@ -17,7 +17,8 @@ STALL_S = 3600.0
 
 def build(folder: Path) -> Path:
     """Compiles the library into ``folder``, and returns its path."""
-    library, source = folder / "slow_syncs.so", Path(__file__).with_suffix(".c")
+    library = folder / "slow_syncs.so"
+    source = Path(__file__).with_suffix(".c")
     subprocess.run([compiler() or "cc", "-O2", "-shared", "-fPIC", "-o", library, source], check=True, capture_output=True)
     return library
 

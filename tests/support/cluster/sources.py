@@ -119,7 +119,8 @@ def _given(environ: Mapping[str, str]) -> Source:
     parts = urlsplit(environ[URL])
     if parts.scheme != "amqp" or not parts.hostname:
         raise SourceRefused(f"{URL} is not amqp://user:password@host:port/vhost")
-    host, port = parts.hostname, parts.port or 5672
+    host = parts.hostname
+    port = parts.port or 5672
     if not speaks_amqp(host, port, 3.0):
         raise SourceRefused(f"{URL}: no AMQP broker answers at {host}:{port}")
     url = environ.get(MANAGEMENT_URL) or f"http://{host}:15672"

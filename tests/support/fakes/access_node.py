@@ -80,7 +80,8 @@ class AccessNode(Server):
         return bool(changed)
 
     def _token(self, wish: dict[str, Any]) -> Answer:
-        holder, name = wish["for"], wish["name"]
+        holder = wish["for"]
+        name = wish["name"]
         old = tokens_of(self.state.records.get(holder)).get(name)
         if old is not None and not wish["rotate"]:
             return 409, {"detail": "There is one already."}, {}

@@ -35,7 +35,9 @@ class MemoryTree:
 
     def __init__(self, journal: Journal) -> None:
         self._journal = journal
-        self._trees, self._layout, self._sequence = defaultdict[str, HashTree](HashTree), (0, False), 0
+        self._trees = defaultdict[str, HashTree](HashTree)
+        self._layout = (0, False)
+        self._sequence = 0
         self.per_peer = False
 
     async def roots(self) -> Mapping[str, str]:
@@ -44,7 +46,9 @@ class MemoryTree:
     async def grow(self, limit: int) -> str | None:
         identity = self._journal.identity
         if (layout := (identity.incarnation, self.per_peer)) != self._layout:
-            self._trees, self._layout, self._sequence = defaultdict(HashTree), layout, 0
+            self._trees = defaultdict(HashTree)
+            self._layout = layout
+            self._sequence = 0
         self._sequence, page = await self._journal.changed(self._sequence, limit)
         for held in page:
             for peer, position in leaves(held, identity.node, self._trees).items() if self.per_peer else [("", held.position)]:

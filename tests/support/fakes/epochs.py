@@ -31,7 +31,8 @@ class MemoryEpochs:
 
     def copy_to(self, other: "MemoryEpochs") -> None:
         other.epoch, other.member_record = self.epoch, self.member_record
-        other.seen, other._enrolled = dict(self.seen), dict(self._enrolled)
+        other.seen = dict(self.seen)
+        other._enrolled = dict(self._enrolled)
         other.unrestored = set(self.unrestored)
 
     def next_start(self) -> None:

@@ -163,7 +163,9 @@ class Network:
     def attach(self, node: NodeId, direct: DirectHandler, download: DownloadHandler, origins: Origins | None = None) -> None:
         """Registers a node's handlers. ``origins`` supplies the node's journal epoch. If omitted, epochs are not checked."""
         place = self.places.setdefault(node, _RunningNode())
-        place.direct, place.download, place.origins = direct, download, origins
+        place.direct = direct
+        place.download = download
+        place.origins = origins
 
     async def carry(self, sender: NodeId, to: NodeId, message: Message) -> _RunningNode:
         """Waits until the message arrives. If the message is lost, the call blocks forever."""
@@ -553,7 +555,8 @@ class FakeObjects:
         for name in [name for name in self.repositories if name.lower() == register.repository]:
             old = self.repositories.pop(name)
             if name == register.name and (kept := {key: pack for key, pack in old.packs.items() if key in listed}):
-                self.repositories[name], old.packs = old, kept
+                self.repositories[name] = old
+                old.packs = kept
 
     def _add(self, after: Register, wanted: Sequence[PackRef], packs: Sequence[InlinePack]) -> FakeRepository:
         repository = self.repositories.setdefault(after.name, FakeRepository(after.head))

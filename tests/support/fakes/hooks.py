@@ -63,7 +63,8 @@ class FakeReceivers:
         self._node = node
 
     async def post(self, url: str, headers: Mapping[str, str], body: bytes) -> Reception:
-        receiver, posted = self._receiver, Posted(url, headers, body, self._node, asyncio.get_running_loop().time())
+        receiver = self._receiver
+        posted = Posted(url, headers, body, self._node, asyncio.get_running_loop().time())
         receiver.tried.append(posted)
         if (status := receiver.status(posted)) == 200:
             receiver.taken.append(posted)

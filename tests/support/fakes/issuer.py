@@ -56,7 +56,8 @@ class FakeIssuer:
 
     def authorize(self, url: str, **claims: Any) -> str:
         """Signs a user in at the authorization URL, and returns the browser's redirect URL."""
-        asked, code = dict(parse_qsl(urlsplit(url).query)), secrets.token_hex()
+        asked = dict(parse_qsl(urlsplit(url).query))
+        code = secrets.token_hex()
         assert url.startswith(f"{self.url}/authorize?tenant=1&")
         assert (asked["response_type"], asked["client_id"], asked["code_challenge_method"]) == ("code", self.client[0], "S256")
         self._codes[code] = asked, self.signs(**{"aud": self.client[0], "nonce": asked["nonce"], **claims})
@@ -65,13 +66,16 @@ class FakeIssuer:
     async def token(self, request: web.Request) -> web.Response:
         """Redeems an authorization code if the client, redirect URI and PKCE verifier all match. Each code works only once."""
         form = await request.post()
-        client, method = (form.get("client_id"), form.get("client_secret", "")), "client_secret_post"
+        client = (form.get("client_id"), form.get("client_secret", ""))
+        method = "client_secret_post"
         if basic := request.headers.get("Authorization", "").removeprefix("Basic "):
-            client, method = tuple(map(unquote_plus, b64decode(basic).decode().split(":"))), "client_secret_basic"
+            client = tuple(map(unquote_plus, b64decode(basic).decode().split(":")))
+            method = "client_secret_basic"
         elif assertion := form.get("client_assertion"):
             options = {"require": ["jti", "exp"], "verify_exp": False, "verify_iat": False, "verify_aud": False}
             said = jwt.decode(assertion, self.client[1], ["HS256"], options, issuer=self.client[0], subject=self.client[0])
-            client, method = self.client if said["aud"] == f"{self.url}/token" else (), "client_secret_jwt"
+            client = self.client if said["aud"] == f"{self.url}/token" else ()
+            method = "client_secret_jwt"
         if client != self.client or (client[1] and method not in ([self.registered] if self.registered else self.methods)):
             return web.json_response({"error": "invalid_client", "error_description": f"{client} is wrong"}, status=401)
         asked, id_token = self._codes.pop(form["code"], ({}, ""))
@@ -115,7 +119,8 @@ class FakeIssuer:
 @asynccontextmanager
 async def issuer(path: str = "", tls: ssl.SSLContext | None = None) -> AsyncIterator[FakeIssuer]:
     """``path`` is the path of the issuer's URL. With ``tls``, that URL names the host ``login.test``."""
-    made, app = FakeIssuer(), web.Application()
+    made = FakeIssuer()
+    app = web.Application()
     app.router.add_get(f"{path}/.well-known/openid-configuration", made.metadata)
     app.router.add_get(f"{path}/keys", made.key_set)
     app.router.add_post(f"{path}/token", made.token)

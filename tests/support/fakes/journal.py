@@ -67,7 +67,8 @@ class MemoryJournal:
         self.damaged: dict[tuple[RepoId | None, DamagedPart, int], JournalDamaged] = {}
         """The damage injected by a test, and reported by ``damages``."""
         self._integrity = MemoryIntegrity(self)
-        self.followed, self.tree = MemoryFollowed(self), MemoryTree(self)
+        self.followed = MemoryFollowed(self)
+        self.tree = MemoryTree(self)
         self._transactions_max = transactions_max
         self._rows: dict[RepoId, Row] = {}
         self.files_removed = Counter[str]()
@@ -130,7 +131,8 @@ class MemoryJournal:
         )
         other._rows = {name: replace(row, history=dict(row.history)) for name, row in self._rows.items()}
         other._sequence = self._sequence
-        other._packs, other._transactions = dict(self._packs), dict(self._transactions)
+        other._packs = dict(self._packs)
+        other._transactions = dict(self._transactions)
         other.damaged = dict(self.damaged)
         self.epochs.copy_to(other.epochs)
         other.levels.current = self.levels.current.restarted()
@@ -156,7 +158,8 @@ class MemoryJournal:
         if last is not None and last not in self._queue:
             return
         count = len(self._queue) if last is None else self._queue.index(last) + 1
-        writes, self._queue = self._queue[:count], self._queue[count:]
+        writes = self._queue[:count]
+        self._queue = self._queue[count:]
         if self.failure is not None and not self.failed:
             self._queue[:0] = staying = [write for write in writes if write.later]
             writes = [write for write in writes if not write.later]
@@ -284,7 +287,8 @@ class MemoryJournal:
 
     async def fill_history(self, repository: RepoId, entries: Sequence[HistoryEntry]) -> None:
         await self._turn()
-        row, first = self._rows.get(repository) or Row(), entries[0].change.position.version
+        row = self._rows.get(repository) or Row()
+        first = entries[0].change.position.version
         if first in row.skipped and row.history[row.skipped.stop].change.base == entries[-1].change.position:
             row.history = {entry.change.position.version: entry for entry in entries} | row.history
             row.skipped = range(row.skipped.start, first) or range(0)
@@ -409,13 +413,16 @@ class MemoryJournal:
         return WriteVerdict.REPEATED
 
     def _commit(self, row: Row, op: CommitOp | SnapshotOp, entry: HistoryEntry) -> None:
-        change, certificate, since = op.change, entry.certificate, row.record.committed.version
+        change = op.change
+        certificate = entry.certificate
+        since = row.record.committed.version
         if certificate and (certificate.repository, certificate.position) != (change.repository, change.position):
             raise StorageError("the commit's certificate belongs to another change; nothing was written")
         before = row.register or Register(change.repository, change.voters or VoterSet((self._identity.node,)))
         row.register = op.register if isinstance(op, SnapshotOp) else before.applied(change)
         self.files_removed.update(name[:2] for name, each in before.files.items() if row.register.files.get(name) != each)
-        row.history[change.position.version], row.departure = entry, None
+        row.history[change.position.version] = entry
+        row.departure = None
         row.uses |= {(each.pack.sha256, each.version) for each in row.register.packs.values() if each.version > since}
         if since < change.base.version:
             row.skipped = range(row.skipped.start or since + 1, change.position.version)
@@ -441,7 +448,8 @@ class MemoryJournal:
         self._trim()
 
     def _keep_certificate(self, certificate: Certificate) -> None:
-        row, position = self._rows.get(certificate.repository), certificate.position
+        row = self._rows.get(certificate.repository)
+        position = certificate.position
         if row is None or (entry := row.history.get(position.version)) is None:
             return
         if entry.certificate is None and entry.change.position == position:

@@ -74,17 +74,21 @@ class _Handler(BaseHTTPRequestHandler):
         server = self.server
         if server.overloaded > 0:
             server.overloaded -= 1
-            status, code = 503, b"SlowDown"
+            status = 503
+            code = b"SlowDown"
         elif self.headers["X-Amz-Security-Token"] != server.token:
-            status, code = 400, b"ExpiredToken"
+            status = 400
+            code = b"ExpiredToken"
         elif server.strikes("revoked"):
-            status, code = 403, b"InvalidAccessKeyId"
+            status = 403
+            code = b"InvalidAccessKeyId"
         elif (
             server.strikes("read-only")
             if self.command == "PUT"
             else self.path not in server.objects and server.strikes("unlisted")
         ):
-            status, code = 403, b"AccessDenied"
+            status = 403
+            code = b"AccessDenied"
         else:
             return True
         self.rfile.read(int(self.headers.get("Content-Length", 0)))
@@ -92,7 +96,8 @@ class _Handler(BaseHTTPRequestHandler):
         return False
 
     def do_PUT(self) -> None:
-        server, size = self.server, int(self.headers["Content-Length"])
+        server = self.server
+        size = int(self.headers["Content-Length"])
         if server.strikes("slow"):
             server.ended.wait(server.slow_s)
         content = self.rfile.read(size // 2 if (killed := server.strikes("killed")) else size)
@@ -108,7 +113,8 @@ class _Handler(BaseHTTPRequestHandler):
             self._answer(200)
 
     def do_GET(self) -> None:
-        server, (_, _, path, query, _) = self.server, urlsplit(self.path)
+        server = self.server
+        _, _, path, query, _ = urlsplit(self.path)
         if query:
             asked = {name: values[0] for name, values in parse_qs(query).items()}
             keys = sorted(key.removeprefix(f"{path}/") for key in server.objects)
@@ -122,7 +128,8 @@ class _Handler(BaseHTTPRequestHandler):
         elif path not in server.objects:
             self._answer(404, b"<Error><Code>NoSuchKey</Code></Error>")
         else:
-            start, size = server.range_start(int(self.headers["Range"][6:-1])), len(server.objects[path])
+            start = server.range_start(int(self.headers["Range"][6:-1]))
+            size = len(server.objects[path])
             content = server.objects[path][start:]
             content = _flipped(content) if server.strikes("rots") else content
             if start is None:

@@ -51,7 +51,9 @@ from node.service.write.quotas import QuotaUsage
 from tests.support.fakes.hooks import FakeHooks
 from tests.support.values.access import FakeAccess
 
-ME, SECOND, THIRD = NodeId("node-1"), NodeId("node-2"), NodeId("node-3")
+ME = NodeId("node-1")
+SECOND = NodeId("node-2")
+THIRD = NodeId("node-3")
 VOTERS = VoterSet.of((ME, SECOND, THIRD))
 NOW_MS = 1_795_000_000_000
 
@@ -122,7 +124,8 @@ class FakeOutposts:
     async def configure(self, *_, **__):
         return None
 
-    page, remove = of, configure
+    page = of
+    remove = configure
 
 
 class FakeOwners:

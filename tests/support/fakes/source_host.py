@@ -32,8 +32,14 @@ class Waits(threading.Event):
 
 class Migration:
     def __init__(self, host, here, shell, folder, product):
-        self.host, self.here, self.shell, self._folder, self._product = host, here, shell, folder, product
-        self.listed, self._paths, self._advertised = {}, {}, {}
+        self.host = host
+        self.here = here
+        self.shell = shell
+        self._folder = folder
+        self._product = product
+        self.listed = {}
+        self._paths = {}
+        self._advertised = {}
         host.otherwise = self._answer
 
     def add(self, name, **fields):

@@ -44,7 +44,10 @@ class MemoryIndexFile:
     """Implements ``ports.IndexFile``."""
 
     def __init__(self):
-        self.position, self.damaged, self.blobs, self._terms = None, False, {}, []
+        self.position = None
+        self.damaged = False
+        self.blobs = {}
+        self._terms = []
 
     def terms(self, after, before, limit):
         first = bisect_right(self._terms, after)

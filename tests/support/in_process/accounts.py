@@ -7,7 +7,8 @@ from node.service.admin.access_edits import TokenRequest
 from tests.support.in_process.names import Client, committed
 from tests.support.in_process.runtime import OPERATOR, A, B, InProcessCluster
 
-WEB, SITE = "acme/web", "acme/site"
+WEB = "acme/web"
+SITE = "acme/site"
 TARGET = "https://ci.example.org"
 
 

@@ -9,8 +9,13 @@ from node.config import Issuer
 from tests.support.asgi import Answer
 from tests.support.in_process.site import Visitor, WebSite, site
 
-ACCOUNTS, GROUPS, HOOKS, SETTINGS = "/-/admin/accounts", "/-/admin/groups", "/-/admin/webhooks", "/ada/web/settings"
-BOB, ACME, TARGET = f"{ACCOUNTS}/bob", f"{GROUPS}/acme", "https://ci.example.org"
+ACCOUNTS = "/-/admin/accounts"
+GROUPS = "/-/admin/groups"
+HOOKS = "/-/admin/webhooks"
+SETTINGS = "/ada/web/settings"
+BOB = f"{ACCOUNTS}/bob"
+ACME = f"{GROUPS}/acme"
+TARGET = "https://ci.example.org"
 HOOK = {"do": "add", "name": "ci", "url": f"{TARGET}/secret-path", "repos": "ada/web, ada/*", "format": "slack"}
 
 

@@ -26,7 +26,8 @@ class Browser:
     """A browser with several cookies, behind a load balancer that sends each request to the next node."""
 
     def __init__(self, here: WebSite, corp: FakeIssuer, *nodes: str) -> None:
-        self.here, self.corp = here, corp
+        self.here = here
+        self.corp = corp
         self.cookies: dict[str, str] = {}
         self._nodes = list(nodes or here.apps)
 

@@ -34,8 +34,10 @@ class ForwardingSite(WebSite):
         super().__init__(cluster, folder)
 
     def _app(self, node):
-        service, config = self.cluster[node].service, self.cluster.config(node)
-        git, upstream = SmartHttp(service, config), Upstream(service.routing, lambda _: None)
+        service = self.cluster[node].service
+        config = self.cluster.config(node)
+        git = SmartHttp(service, config)
+        upstream = Upstream(service.routing, lambda _: None)
         ssh = self.ssh_contexts[node] = SshContext(service, config, RequestLog(), git.budget, git.rate_limiter, upstream)
         web = Web(service, config, self.workers[node])
         app = create_app(

@@ -44,7 +44,8 @@ class Server:
 
 class Client:
     def __init__(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        self.reader, self.writer = reader, writer
+        self.reader = reader
+        self.writer = writer
 
     async def send(self, data: bytes) -> None:
         self.writer.write(data)
@@ -81,7 +82,9 @@ async def serving(
     if tls:
         settings["tls_certificate"], settings["tls_key"] = certify(tmp_path)
     config = make_config(tmp_path, **settings)
-    listener, stop, started = listen("127.0.0.1", 0), asyncio.Event(), asyncio.Event()
+    listener = listen("127.0.0.1", 0)
+    stop = asyncio.Event()
+    started = asyncio.Event()
     port = listener.getsockname()[1]
     app = app or create_app(service, config)
     certificate = ServerCertificate.of(config)

@@ -20,7 +20,8 @@ from tests.support.values.git import MAIN, NAME, Thing, git, history, pack_of
 from tests.support.waiting import until
 
 SOON: dict[str, Any] = {"replaced_packs_keep_s": 0.05}
-TOPIC, AGAIN = RefName("refs/heads/topic"), RefName("refs/heads/again")
+TOPIC = RefName("refs/heads/topic")
+AGAIN = RefName("refs/heads/again")
 
 
 @pytest.fixture(autouse=True)
@@ -77,7 +78,9 @@ def names(*things: Thing) -> set[str]:
 
 def held_up(part: Any, method: str) -> tuple[asyncio.Event, asyncio.Event]:
     """Blocks a method. Returns two events: the first is set when the method is called, and the second unblocks the method."""
-    real, reached, go_on = getattr(part, method), asyncio.Event(), asyncio.Event()
+    real = getattr(part, method)
+    reached = asyncio.Event()
+    go_on = asyncio.Event()
 
     async def waiting(*arguments: Any, **options: Any) -> Any:
         reached.set()

@@ -100,7 +100,9 @@ def serve(folder: Path, **settings: Any) -> Iterator[Server]:
     """Runs the whole front end on a free port, in a thread with its own event loop."""
     requests: list[dict[str, Any]] = []
     listening = listen("127.0.0.1", 0)
-    loop, stop, started = asyncio.new_event_loop(), asyncio.Event(), threading.Event()
+    loop = asyncio.new_event_loop()
+    stop = asyncio.Event()
+    started = threading.Event()
     nodes: list[GitNode] = []
 
     async def answer() -> None:

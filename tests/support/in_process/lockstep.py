@@ -35,7 +35,9 @@ STEP_S_MAX = 60.0
 @asynccontextmanager
 async def cluster_in_lockstep(folder: Path, **settings: Any) -> AsyncIterator[InProcessCluster]:
     """Runs three nodes that store everything in ``folder``. Use it in a ``@simulated`` test."""
-    loop, cluster, finish = asyncio.get_running_loop(), InProcessCluster(**settings), GroupCommit.finish
+    loop = asyncio.get_running_loop()
+    cluster = InProcessCluster(**settings)
+    finish = GroupCommit.finish
     assert isinstance(loop, SimulatedLoop)
 
     def release_and_finish(writer: Any) -> None:

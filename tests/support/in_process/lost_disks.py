@@ -8,7 +8,8 @@ from node.protocol.model.names import RepositoryName
 from tests.support.in_process.runtime import A, B, C
 from tests.support.waiting import until
 
-D, E = NodeId("node-4"), NodeId("node-5")
+D = NodeId("node-4")
+E = NodeId("node-5")
 FIVE = (A, B, C, D, E)
 COMMITTED = OutcomeKind.COMMITTED
 

@@ -13,7 +13,8 @@ _numbers = count(1)
 
 async def reply_to(runtime: Runtime, sender: NodeId, message: TransportRequest) -> TransportReply:
     """Delivers ``message`` and returns the node's reply to ``sender``. There is no timeout."""
-    outbox, number = runtime.cluster.peers.outbox, f"by-hand-{next(_numbers)}"
+    outbox = runtime.cluster.peers.outbox
+    number = f"by-hand-{next(_numbers)}"
     posted: asyncio.Future[TransportReply] = asyncio.get_running_loop().create_future()
     post = outbox.reply
 

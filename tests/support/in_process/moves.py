@@ -75,7 +75,8 @@ class Placed(InProcessCluster):
 
 async def hand_over(cluster):
     """Replaces ``leaver`` with ``spare``, and prevents the rebalancers from undoing the move."""
-    old, runtime = cluster.voters(), cluster[cluster.first].runtime
+    old = cluster.voters()
+    runtime = cluster[cluster.first].runtime
     nodes = (cluster.first, cluster.second, cluster.spare)
     for box in cluster.boxes.values():
         place = box.runtime.nodes.place

@@ -23,7 +23,8 @@ class Client:
     """Resolves and changes names through one node, as every API does."""
 
     def __init__(self, cluster, node=A, by=OPERATOR):
-        self.service, self.by = cluster[node].service, by
+        self.service = cluster[node].service
+        self.by = by
 
     @property
     def lists(self):
@@ -62,11 +63,13 @@ def committed(outcome):
 
 async def race(rounds, seed):
     """Makes two nodes compete for a name with a create, rename or undelete. Counts the wins for each pair of operations."""
-    chance, wins = random.Random(seed), Counter()
+    chance = random.Random(seed)
+    wins = Counter()
     async with InProcessCluster(trash_days=7) as cluster:
         cluster.network.rule = lambda *_: chance.uniform(0.0002, 0.003)
         for n in range(rounds):
-            ways, name = chance.choices(("create", "rename", "undelete"), (2, 2, 1), k=2), f"acme/prize-{n}"
+            ways = chance.choices(("create", "rename", "undelete"), (2, 2, 1), k=2)
+            name = f"acme/prize-{n}"
             rivals = [
                 (Client(cluster, node), way, f"{node}/r{n}")
                 for node, way in zip(chance.sample(cluster.nodes, 2), ways, strict=True)
@@ -102,7 +105,8 @@ async def _contend(client, way, own, name, delay_s):
 async def main():
     parser = argparse.ArgumentParser(description=race.__doc__)
     parser.add_argument("--rounds", type=int, default=1000)
-    rounds, wins = parser.parse_args().rounds, Counter()
+    rounds = parser.parse_args().rounds
+    wins = Counter()
     for first in range(0, rounds, 10):  # keep each run short, because the fake disk reads all packs for each record
         with capture_logs():
             wins += await race(min(10, rounds - first), seed=first)

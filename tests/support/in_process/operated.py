@@ -13,7 +13,9 @@ class Operated:
     """A client for the node. This client also acts as the credential store for commands."""
 
     def __init__(self, server):
-        self.server, self.git, self.url = server, server.git, f"http://127.0.0.1:{server.port}"
+        self.server = server
+        self.git = server.git
+        self.url = f"http://127.0.0.1:{server.port}"
 
     def secret(self, url=""):
         async def sign():  # runs on the node's event loop, because the node uses that loop's clock

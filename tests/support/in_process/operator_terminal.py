@@ -12,12 +12,14 @@ class OperatorTerminal(Terminal):
 
     def __init__(self, site, node, token, capsys):
         super().__init__(site.url(node), token, site.folder, capsys)
-        self._cluster, self._node = site.cluster, node
+        self._cluster = site.cluster
+        self._node = node
 
     async def run(self, line, *, token=None, code=0):
         if token:
             return await super().run(line, token=token, code=code)
-        cluster, me = self._cluster, self._node
+        cluster = self._cluster
+        me = self._node
         secret = operators.secret(cluster.config(me).cluster, me, cluster[me].clock.wall_ms() // 1000, cluster.signers[me].sign)
         with patch.object(CredentialStore, "secret", return_value=secret):
             return await super().run(line, code=code)

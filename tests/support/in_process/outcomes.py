@@ -10,7 +10,9 @@ from node.protocol.messages import Message
 from node.protocol.model.ids import NodeId, TxnId
 from tests.support.in_process.runtime import InProcessCluster
 
-COMMITTED, ABORTED, UNKNOWN = OutcomeKind.COMMITTED, OutcomeKind.ABORTED, OutcomeKind.UNKNOWN
+COMMITTED = OutcomeKind.COMMITTED
+ABORTED = OutcomeKind.ABORTED
+UNKNOWN = OutcomeKind.UNKNOWN
 QUICK = 0.001
 
 

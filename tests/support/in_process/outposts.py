@@ -30,7 +30,8 @@ class Clone:
     """One user's working copy, connected to one node."""
 
     def __init__(self, path, url):
-        self.path, self.url = path, url
+        self.path = path
+        self.url = url
 
     async def git(self, *arguments, ok=True, **environment):
         return await asyncio.to_thread(git, *arguments, cwd=self.path, ok=ok, **environment)
@@ -47,7 +48,9 @@ class Clone:
 
 class OutpostRegions:
     def __init__(self, site, regions, logs):
-        self.site, self.cluster, self.logs = site, site.cluster, logs
+        self.site = site
+        self.cluster = site.cluster
+        self.logs = logs
         self.regions = dict(zip(site.cluster.nodes, regions, strict=True))
         self.tokens = {}
 
@@ -63,7 +66,8 @@ class OutpostRegions:
 
     def leader(self, region="eu"):
         """Returns the node that reconciles the outpost in ``region``."""
-        here, key = self.cluster[self.nodes(region)[0]].runtime.cluster, self.outpost(region).id
+        here = self.cluster[self.nodes(region)[0]].runtime.cluster
+        key = self.outpost(region).id
         return here.locator.first(key, here.catalog.wanted(key))
 
     async def add_outpost(self, region="eu", writes="always", policy=None):
@@ -122,7 +126,8 @@ class OutpostRegions:
             yield
 
     async def cut(self, region="eu"):
-        far, near = self.nodes(region), [node for node in self.regions if self.regions[node] != region]
+        far = self.nodes(region)
+        near = [node for node in self.regions if self.regions[node] != region]
         self.cluster.network.cut |= {frozenset((one, other)) for one in far for other in near}
         await self.wait_for(
             lambda: all(self.cluster[node].runtime.cluster.outposts.check_cut_off() >= set(near) for node in far)
@@ -145,7 +150,8 @@ async def world(folder, regions=("us", "eu"), **settings):
     """Yields a cluster in which user ``ada`` is an admin, user ``bob`` may write, and repository ``WEB`` has one commit."""
     with capture_logs() as logs, patch.multiple(scheduler, TICK_S=0.02, RETRY=Backoff(0.2, 0.4)):
         async with forwarding_site(folder, node_ids(len(regions)), **{"replicas": 1, **QUICK, **settings}) as site:
-            made, home = OutpostRegions(site, regions, logs), site.service
+            made = OutpostRegions(site, regions, logs)
+            home = site.service
             await home.nodes.set_placement("operator", PlacementUpdate(home="us"))
             for node, region in made.regions.items():
                 if region != "us":

@@ -58,5 +58,6 @@ class Placed(InProcessCluster):
 
     async def told(self, *fields):
         await self.settle(3)
-        events, self.receiver.taken = self.receiver.events, []
+        events = self.receiver.events
+        self.receiver.taken = []
         return [tuple(event.get(field) for field in fields) for event in events]

@@ -12,7 +12,8 @@ class Regions(Placed):
 
     def __init__(self, far=2, round_trip_s=0.08, **settings):
         super().__init__(3, **settings)
-        self._count, self.round_trip_s = far, round_trip_s
+        self._count = far
+        self.round_trip_s = round_trip_s
         self.far = []
         self.linked = True
 

@@ -16,7 +16,8 @@ from tests.support.values.git import MAIN, NAME, Thing, created, history, pack_o
 
 async def with_pushes(objects: DiskObjects, count: int) -> tuple[Register, list[Thing]]:
     """Creates a repository and pushes ``count`` commits, each in its own pack. Returns the register and all the objects."""
-    register, things = await created(objects), history(count)
+    register = await created(objects)
+    things = history(count)
     for at in range(0, len(things), 3):
         register = await pushed(objects, register, pack_of(*things[at : at + 3]), {MAIN: things[at + 2].oid}, f"push-{at}")
     return register, things

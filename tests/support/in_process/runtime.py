@@ -50,7 +50,9 @@ from tests.support.in_process.insides import replicas
 from tests.support.in_process.stalls import ignore_stalls
 from tests.support.waiting import until
 
-A, B, C = NodeId("node-1"), NodeId("node-2"), NodeId("node-3")
+A = NodeId("node-1")
+B = NodeId("node-2")
+C = NodeId("node-3")
 NAME = RepositoryName("alice", "project")
 MAIN = RefName("refs/heads/main")
 OPERATOR = Credential(operator=A)
@@ -156,7 +158,9 @@ class MemoryStamp:
 class MemoryFolder:
     """Implements ``ports.NodeFolder`` in memory."""
 
-    writable, founding, nodes = True, None, None
+    writable = True
+    founding = None
+    nodes = None
 
     async def load(self):
         return self.founding, self.nodes
@@ -180,7 +184,8 @@ class Box:
         self.stamp = MemoryStamp()
         self.uses = None
         self.index_folder: Any = MemoryIndexFolder()
-        self.data, self.key = MemoryFolder(), MemoryFolder()
+        self.data = MemoryFolder()
+        self.key = MemoryFolder()
         self._disks = 1
         self._runtime: Runtime | None = None
         self._cluster = cluster
@@ -210,7 +215,8 @@ class Box:
         epochs = SeenEpochs(self.journal.epochs)
         config = cluster.config(self.node)
         nodes, identity = await recall(config, self.journal.epochs, self.data, self.key, self.clock.wall_ms())
-        signer, direct = cluster.signers[self.node], FakePeers(cluster.network, self.node, epochs)
+        signer = cluster.signers[self.node]
+        direct = FakePeers(cluster.network, self.node, epochs)
         if nodes.from_list:
             signer.set_keys(nodes.public_keys, nodes.retired_keys)
         nodes.subscribe(lambda: signer.set_keys(nodes.public_keys, nodes.retired_keys))
@@ -243,7 +249,8 @@ class Box:
 
     def release(self) -> Runtime:
         """Returns the runtime and makes the caller responsible for stopping it."""
-        runtime, self._runtime = self.runtime, None
+        runtime = self.runtime
+        self._runtime = None
         return runtime
 
     async def crash(self) -> None:
@@ -302,7 +309,8 @@ class InProcessCluster:
         settings = {"access": "open", **self._settings}
         members = self.members
         if node in self.added:
-            members, settings["existing_cluster"] = (*members, *self.added.values()), True
+            members = (*members, *self.added.values())
+            settings["existing_cluster"] = True
         build = Config if any(map(_is_setting, os.environ)) else config_of
         return build(node_id=node, members=members, data_dir=nowhere, private_key=nowhere, **settings)
 
@@ -329,8 +337,10 @@ class InProcessCluster:
 
     async def new_machine(self, **placement: Any) -> tuple[NodeId, NodeRecord]:
         """Starts a new node without adding it to the cluster's node list."""
-        count, key = len(self.boxes) + 1, Ed25519PrivateKey.generate()
-        node, record = NodeId(f"node-{count}"), NodeRecord(f"http://127.0.0.1:{3000 + count}", (public_text(key),), **placement)
+        count = len(self.boxes) + 1
+        key = Ed25519PrivateKey.generate()
+        node = NodeId(f"node-{count}")
+        record = NodeRecord(f"http://127.0.0.1:{3000 + count}", (public_text(key),), **placement)
         self.added[node] = Member(id=node, url=record.url, public_keys=record.public_keys)
         self.signers[node] = Keyring(node, key, {each.id: each.public_keys for each in self.config(node).members})
         self.nodes, self.boxes[node] = (*self.nodes, node), Box(self, node)

@@ -36,7 +36,9 @@ class Visitor:
     """A simulated browser that sends requests to one node and stores its cookie."""
 
     def __init__(self, app: Any, cookie: str = "", token: str = "") -> None:
-        self.app, self.cookie, self.token = app, cookie, token
+        self.app = app
+        self.cookie = cookie
+        self.token = token
 
     async def get(self, path: str, **headers: str) -> Answer:
         return await ask(self.app, "GET", path, headers=self._headers(headers))
@@ -67,13 +69,15 @@ def words(answer: Answer) -> str:
 
 class WebSite:
     def __init__(self, cluster: InProcessCluster, folder: Path) -> None:
-        self.cluster, self.folder = cluster, folder
+        self.cluster = cluster
+        self.folder = folder
         self.service = cluster[A].service
         self.workers = {node: Workers(cluster[node].store.git_environment, nice=0) for node in cluster.nodes}
         self.apps = {node: self._app(node) for node in cluster.nodes}
 
     def _app(self, node: NodeId) -> Any:
-        service, config = self.cluster[node].service, self.cluster.config(node)
+        service = self.cluster[node].service
+        config = self.cluster.config(node)
         workers = self.workers[node]
         return create_app(
             service, config, smart_http=SmartHttp(service, config), web=Web(service, config, workers), rest_workers=workers
@@ -125,7 +129,8 @@ class WebSite:
         self, name: str, files: Files, message: str = "Work", branch: str = "main", *, onto: str = "", more: bytes = b""
     ) -> str:
         """Creates and pushes one commit. ``more`` contains additional lines for ``git fast-import``."""
-        client, ref = self.client(name), f"refs/heads/{branch}"
+        client = self.client(name)
+        ref = f"refs/heads/{branch}"
         parent = onto or git("for-each-ref", "--format=%(objectname)", ref, cwd=client).decode().strip()
         script = b"commit %b\ncommitter Ada <ada@example.org> 1700000000 +0000\n%b" % (ref.encode(), _data(message))
         script += f"from {parent}\n".encode() if parent else b""
@@ -138,7 +143,8 @@ class WebSite:
 
     async def push(self, name: str, by: Credential = OPERATOR) -> Outcome:
         """Pushes every ref whose value differs between the client and the server."""
-        client, repository = self.client(name), RepositoryName.parse(name)
+        client = self.client(name)
+        repository = RepositoryName.parse(name)
         old = {ref: found.oid for ref, found in (await self.service.reads.read(repository, Consistency.LOCAL)).refs.items()}
         lines = git("for-each-ref", "--format=%(refname) %(objectname)", cwd=client).decode().splitlines()
         new = {ref: Oid(oid) for ref, oid in map(str.split, lines) if old.get(ref) != oid}

@@ -43,8 +43,12 @@ class SshSite:
     """An SSH test setup with the users ada and bob. Each has a key file in the folder. ada owns a one-commit repository."""
 
     def __init__(self, made: WebSite) -> None:
-        self.site, self.folder, self.config = made, made.folder, made.cluster.config(A)
-        self.serves, self.state, self.request_log = True, SshState(), RequestLog()
+        self.site = made
+        self.folder = made.folder
+        self.config = made.cluster.config(A)
+        self.serves = True
+        self.state = SshState()
+        self.request_log = RequestLog()
         self.config.ssh_host_keys.touch(0o600)
         self.config.ssh_host_keys.write_text(new_pair())
         self.host_keys = HostKeys(self.config.ssh_host_keys)

@@ -11,7 +11,8 @@ from tests.support.waiting import until
 
 @asynccontextmanager
 async def ssh_port(site, node=None):
-    context, states = site.ssh_contexts[node or site.outsider], []
+    context = site.ssh_contexts[node or site.outsider]
+    states = []
     context.config.ssh_host_keys.touch(0o600)
     context.config.ssh_host_keys.write_text(shared_host_keys())
     keys = HostKeys(context.config.ssh_host_keys)

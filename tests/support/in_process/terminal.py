@@ -18,7 +18,10 @@ class Terminal:
     """Runs commands as the cluster admin ``root``, unless a call passes another token."""
 
     def __init__(self, url, token, folder, capsys):
-        self.url, self.token, self._folder, self._capsys = url, token, folder, capsys
+        self.url = url
+        self.token = token
+        self._folder = folder
+        self._capsys = capsys
 
     async def run(self, line, *, token=None, code=0):
         """Runs a command and returns its output."""
@@ -45,7 +48,9 @@ class Terminal:
 @asynccontextmanager
 async def terminal(site, capsys, node=A):
     token = (await site.account("root", admin=True, token=node)).token
-    socket, stop, started = listen("127.0.0.1", 0), asyncio.Event(), asyncio.Event()
+    socket = listen("127.0.0.1", 0)
+    stop = asyncio.Event()
+    started = asyncio.Event()
     serving = asyncio.create_task(
         serve(site.apps[node], site.cluster.config(node), sockets=[socket], stop=stop, on_started=started.set)
     )

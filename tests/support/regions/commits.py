@@ -65,10 +65,12 @@ def pack_of(objects: list[tuple[str, bytes]], object_format: ObjectFormat) -> by
 
 
 def _entry_header(kind: int, size: int) -> bytes:
-    byte, size = kind << 4 | size & 15, size >> 4
+    byte = kind << 4 | size & 15
+    size = size >> 4
     header = bytearray()
     while size:
         header.append(byte | 0x80)
-        byte, size = size & 0x7F, size >> 7
+        byte = size & 0x7F
+        size = size >> 7
     header.append(byte)
     return bytes(header)

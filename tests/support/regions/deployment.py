@@ -24,7 +24,8 @@ from tests.support.cluster.lab import Lab
 from tests.support.cluster.wall_clock import WALL_CLOCK, compiler
 from tests.support.waiting import wait
 
-HOME, FAR = "us", "eu"
+HOME = "us"
+FAR = "eu"
 REGIONS = {HOME: 3, FAR: 2}
 
 
@@ -55,7 +56,8 @@ class Deployment(Lab):
     def outpost(self, label: str, writes: str, policy: str = "keep-both") -> str:
         """Creates a repository with an outpost in Europe."""
         name = self.repository(label)
-        url, path = self.at_home[0].url, f"/repos/{name}/outposts"
+        url = self.at_home[0].url
+        path = f"/repos/{name}/outposts"
         answer = request(url, "PUT", f"{path}/{FAR}", body={"writes": writes, "policy": policy})
         assert answer.ok, answer
 
@@ -103,7 +105,10 @@ def deployment(
 ) -> Iterator[Deployment]:
     """If ``clocks`` is set, each node gets its own wall clock, which requires a C compiler."""
     folder = Path(tempfile.mkdtemp(prefix="gitquorum-regions-"))
-    home, output, nodes, keep = Home(folder / "cluster"), Output(as_json=True), sum(REGIONS.values()), True
+    home = Home(folder / "cluster")
+    output = Output(as_json=True)
+    nodes = sum(REGIONS.values())
+    keep = True
     cluster = init(home, nodes=nodes, base_port=free_port_range(nodes), name="regions", regions=REGIONS)
     try:
         with acting_with(CredentialStore(home)):

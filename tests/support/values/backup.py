@@ -14,7 +14,9 @@ from node.protocol.model.register import Register
 from node.protocol.recovery.snapshot import Snapshot
 from node.service.repositories.snapshot_reports import Signers
 
-NODE, NAME, KEY = NodeId("node-1"), RepoId("acme/web"), Ed25519PrivateKey.generate()
+NODE = NodeId("node-1")
+NAME = RepoId("acme/web")
+KEY = Ed25519PrivateKey.generate()
 SIGNERS = Signers("test", {NODE: (public_text(KEY),)})
 
 

@@ -42,7 +42,8 @@ def certify(folder: Path, ends_in: timedelta = timedelta(days=90), *names: str) 
         .add_extension(x509.SubjectKeyIdentifier.from_public_key(key.public_key()), critical=False)
         .sign(key, SHA256())
     )
-    public, private = folder / "cert.pem", folder / "tls.pem"
+    public = folder / "cert.pem"
+    private = folder / "tls.pem"
     public.write_bytes(certificate.public_bytes(Encoding.PEM))
     private.write_bytes(key.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption()))
     return public, private

@@ -28,7 +28,10 @@ MEDIUM_BYTES, LARGE_BYTES = TINY_PACK_BYTES_MAX + 36_000, INLINE_PACK_BYTES_MAX 
 
 _numbers = count(1)
 
-COMMIT, TREE, BLOB, TAG = 1, 2, 3, 4
+COMMIT = 1
+TREE = 2
+BLOB = 3
+TAG = 4
 _KINDS = {COMMIT: b"commit", TREE: b"tree", BLOB: b"blob", TAG: b"tag"}
 
 GIT_ENVIRONMENT = {
@@ -91,10 +94,13 @@ def history(length: int = 1, content: bytes = b"hello\n", parent: Thing | None =
 
 
 def entry_header(kind: int, size: int) -> bytes:
-    out, byte, size = bytearray(), kind << 4 | size & 15, size >> 4
+    out = bytearray()
+    byte = kind << 4 | size & 15
+    size = size >> 4
     while size:
         out.append(byte | 128)
-        byte, size = size & 127, size >> 7
+        byte = size & 127
+        size = size >> 7
     return bytes([*out, byte])
 
 

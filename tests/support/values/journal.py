@@ -84,7 +84,8 @@ def point(ref: RefName = MAIN, new: int = 1, old: int = 0) -> RefUpdate:
 
 
 def pack(number: int) -> tuple[PackRef, InlinePack]:
-    body, index = f"PACK {number}".encode() * 8, f"index {number}".encode() * 8
+    body = f"PACK {number}".encode() * 8
+    index = f"index {number}".encode() * 8
     named = Digest(sha256(body).hexdigest())
     ref = PackRef(f"pack-{oid(number)}", named, len(body), Digest(sha256(index).hexdigest()), len(index))
     return ref, InlinePack(named, body, index)

@@ -14,7 +14,9 @@ from node.protocol.model.register import Register
 from node.protocol.timing import Timing
 from tests.simulation.scenarios.values import REPOSITORY, creation, pack, update
 
-A, B, C = NodeId("node-1"), NodeId("node-2"), NodeId("node-3")
+A = NodeId("node-1")
+B = NodeId("node-2")
+C = NodeId("node-3")
 VOTERS = VoterSet.of((A, B, C))
 TIMING = Timing()
 CREATION = creation(VOTERS)

@@ -129,7 +129,8 @@ def test_a_deeply_nested_patch_is_refused_with_a_clear_error() -> None:
 
 
 def test_an_account_can_be_disabled_even_if_its_record_is_full() -> None:
-    by, most = "x" * RECORD_BYTES_MAX, None
+    by = "x" * RECORD_BYTES_MAX
+    most = None
     while most is None:
         try:
             most = edited(WORLD, {"bob": {"tokens": None, "keys": {"big": {"key": KEY, "by": by}}}})["bob"]

@@ -57,7 +57,8 @@ def test_urllib_and_yarl_agree_on_the_host_and_port_of_a_hook_url(pieces: list[s
         target, path = split_url("https://ci.example.org" + "".join(pieces))
     except ValueError:
         return
-    meant, used = urlsplit(target), URL(target + path, encoded=True)
+    meant = urlsplit(target)
+    used = URL(target + path, encoded=True)
     assert (used.host, used.port, used.user) == (meant.hostname, meant.port or 443, None)
 
 

@@ -49,10 +49,8 @@ def test_a_change_is_listed_for_its_author_and_for_each_affected_account() -> No
     def about(name: str, before: object, after: object, account: str) -> bool:
         return concerns(RecordChange(1, 0, "ada/laptop", NodeId("node-1"), name, before, after), account)  # type: ignore[arg-type]
 
-    read, write = (
-        RepositoryRecord(grants={"bob": "read", "eve": "read"}),
-        RepositoryRecord(grants={"bob": "write", "eve": "read"}),
-    )
+    read = RepositoryRecord(grants={"bob": "read", "eve": "read"})
+    write = RepositoryRecord(grants={"bob": "write", "eve": "read"})
     assert about("acme/web", read, write, "ada")
     assert about("acme/web", read, write, "bob")
     assert not about("acme/web", read, write, "eve")

@@ -38,7 +38,8 @@ def after(world, change, level=4):
 def crowd(size):
     """Returns a world in which acme has many members, and acme/web as many grants and tokens."""
     names = [f"p{number}" for number in range(size)]
-    world, roles = access(RECORDS | {name: {"kind": "user"} for name in names}), dict.fromkeys(names, "read")
+    world = access(RECORDS | {name: {"kind": "user"} for name in names})
+    roles = dict.fromkeys(names, "read")
     tokens = {name: {"sha256": sha256_of(name)} for name in names}
     return after(world, {"acme": {"members": roles}, "acme/web": {"grants": roles, "tokens": tokens}})
 
@@ -93,7 +94,8 @@ def test_parts_behave_like_the_entries_in_a_record(changes):
     plain = split = access(RECORDS)
     with patch.object(parts, "INLINE_MAX", 0):
         for change in (part for each in changes for part in (each, *({name: wish} for name, wish in each.items()))):
-            (plain, expected), (split, result) = attempt(plain, change, 3), attempt(split, change, 4)
+            plain, expected = attempt(plain, change, 3)
+            split, result = attempt(split, change, 4)
             assert (result, observed(split)) == (expected, observed(plain))
     while tags := next_removal(split):
         split = split.updated(tags)
@@ -132,7 +134,8 @@ def test_a_revocation_in_a_long_record_of_an_earlier_release_writes_only_that_re
 
 
 def test_a_long_series_of_edits_in_memory_rarely_sorts_all_terms():
-    index, sorted_terms = FrozenIndex(), []
+    index = FrozenIndex()
+    sorted_terms = []
     with patch.object(Index, "_sort", autospec=True, side_effect=lambda self: sorted_terms.append(len(self.unsaved))):
         for step in range(100):
             index = index.changed({f"{step}-{number}": True for number in range(1100)})

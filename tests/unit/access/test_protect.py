@@ -74,7 +74,8 @@ def test_adding_a_rule_never_allows_more_updates(some: dict[str, Any], more: dic
     wanted = [f"{how} {ref}" for how in UPDATES for ref in ("heads/main", "heads/topic", "tags/v1", "tags/x")]
     assert not ALWAYS.keys() & more.keys()
     for each in wanted:
-        few, many = judged(some, who, each), judged({**more, **some}, who, each)
+        few = judged(some, who, each)
+        many = judged({**more, **some}, who, each)
         assert few.anyway.keys() <= many.anyway.keys()
         assert few.if_rewound.keys() <= many.if_rewound.keys() | many.anyway.keys()
 

@@ -15,7 +15,8 @@ from node.protocol.model.ids import NodeId, RepoId
 from tests.support.values.access import NOW, access, group, shows, tokens, user
 from tests.unit.access.worlds import ACCOUNTS, REPOSITORIES, World, role, weaker, worlds
 
-OPERATOR, NOBODY = Credential(operator=NodeId("node-1")), Credential()
+OPERATOR = Credential(operator=NodeId("node-1"))
+NOBODY = Credential()
 
 WORLD = access(
     {
@@ -158,7 +159,8 @@ def test_the_access_list_shows_who_has_which_role_and_why() -> None:
 
 @given(worlds, st.sampled_from(ACCOUNTS), st.sampled_from(REPOSITORIES), st.sampled_from(["read", "write", "all"]))
 def test_rights_agree_with_the_slow_model(world: World, account: str, repository: str, may: str) -> None:
-    state, right = access(world), Right.NONE
+    state = access(world)
+    right = Right.NONE
     if account in world and not world[account]["disabled"]:
         right = Right[weaker(role(world, account, repository), "admin" if may == "all" else may).upper()]
     who = identify(state, shows(f"{account}-{may}"), NOW)

@@ -55,7 +55,9 @@ _RECORDS = st.dictionaries(
     st.sampled_from(["", "acme/a"]),
 )
 def test_the_index_finds_every_readable_match_and_ignores_hidden_repositories(records, query, holder, prefix, after) -> None:
-    search, access, who = Search.parse(query or "topic:go", DESCRIBED), state_of(records), Who("", Right.READ, holder)
+    search = Search.parse(query or "topic:go", DESCRIBED)
+    access = state_of(records)
+    who = Who("", Right.READ, holder)
     readable = {name: each for name, each in records.items() if right_to_record(access, who, name) >= Right.FETCH}
     matches = {
         name for name, each in records.items() if name.startswith(prefix) and name > after and search.matches(name, each)
@@ -70,8 +72,10 @@ def test_the_index_finds_every_readable_match_and_ignores_hidden_repositories(re
 
 def test_the_rarest_word_bounds_the_work(monkeypatch: pytest.MonkeyPatch) -> None:
     common = {f"acme/r{number:03}": RepositoryRecord(about="common", public=number % 2 == 0) for number in range(500)}
-    access, read = state_of(common | {"acme/r250": RepositoryRecord(about="common rare")}), []
-    reach, terms = Reach.of(access, "ada"), access.index.terms
+    access = state_of(common | {"acme/r250": RepositoryRecord(about="common rare")})
+    read = []
+    reach = Reach.of(access, "ada")
+    terms = access.index.terms
     monkeypatch.setattr(access.index, "terms", lambda *given: read.extend(page := terms(*given)) or page)
     assert candidates(Search.parse("common rare", DESCRIBED), access, reach) == ["acme/r250"]
     assert 0 < len(read) < 50

@@ -58,7 +58,8 @@ def test_the_index_finds_every_record_that_a_client_may_edit(world: World) -> No
 
 
 def test_a_term_that_its_record_lacks_grants_nothing() -> None:
-    real, forged = access(WORLD), access(WORLD | {"eve": user("mallory", admin=True), "acme": group(eve="admin")})
+    real = access(WORLD)
+    forged = access(WORLD | {"eve": user("mallory", admin=True), "acme": group(eve="admin")})
     state = AccessState(real.blobs, forged.index)
     assert forged.token(shows("mallory-all").sha256)
     assert (state.token(shows("mallory-all").sha256), state.groups_of("eve"), list(state.admins())) == (
@@ -77,7 +78,8 @@ def test_a_lost_term_lifts_no_restriction() -> None:
 
 def test_unknown_tokens_and_names_evict_no_record(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("node.access.state.CACHED_BYTES_MAX", 20_000)
-    state, reads = access(WORLD), []
+    state = access(WORLD)
+    reads = []
     push = partial(decide, state, shows("bob-write"), NOW, Right.WRITE, RepoId("acme/web"))
     assert push().answer is Ruling.ALLOWED
     for number in range(500):
@@ -88,7 +90,8 @@ def test_unknown_tokens_and_names_evict_no_record(monkeypatch: pytest.MonkeyPatc
 
 
 def test_a_token_secret_can_be_moved_to_another_record() -> None:
-    first, second = access({"bob": user("ada"), "ada": user("bob")}), access({"ada": user("ada"), "bob": user("bob")})
+    first = access({"bob": user("ada"), "ada": user("bob")})
+    second = access({"ada": user("ada"), "bob": user("bob")})
     assert content(first.updated(blobs({"ada": user("ada"), "bob": user("bob")}))) == content(second)
 
 

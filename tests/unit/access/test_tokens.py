@@ -6,7 +6,8 @@ from node.access.edit import merged
 from node.access.tokens import RANDOM_BYTES, Token, added, new_secret, sha256_of
 
 NOW = datetime(2027, 6, 1, tzinfo=UTC)
-OLD, NEW = sha256_of("old"), sha256_of("new")
+OLD = sha256_of("old")
+NEW = sha256_of("new")
 
 
 def test_a_secret_is_one_word_with_a_recognizable_prefix() -> None:

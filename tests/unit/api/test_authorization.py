@@ -58,7 +58,8 @@ def test_no_route_is_missing(service: FakeService, tmp_path: Path) -> None:
 @pytest.mark.slow
 @pytest.mark.parametrize("who", COLUMNS)
 async def test_every_route_checks_its_callers(service: FakeService, tmp_path: Path, who: str) -> None:
-    app, shown = app_of(service, tmp_path), [("Authorization", f"Bearer {COLUMNS[who]}")] if COLUMNS[who] else []
+    app = app_of(service, tmp_path)
+    shown = [("Authorization", f"Bearer {COLUMNS[who]}")] if COLUMNS[who] else []
     for method, path in TABLE:
         asked = path
         for pattern, value in PATHS.items():
@@ -144,10 +145,8 @@ async def test_private_and_absent_repositories_are_indistinguishable(service: Fa
 
 async def test_a_foreign_web_page_can_neither_read_nor_write(service: FakeService, tmp_path: Path) -> None:
     """A malicious page runs in a developer's browser. It tries form posts, the browser's saved password, and DNS rebinding."""
-    app, form = (
-        app_of(service, tmp_path),
-        [("Content-Type", "application/x-www-form-urlencoded"), ("Origin", "http://evil.example")],
-    )
+    app = app_of(service, tmp_path)
+    form = [("Content-Type", "application/x-www-form-urlencoded"), ("Origin", "http://evil.example")]
     stored = [("Authorization", f"Basic {b64encode(b'ada:ada-all').decode()}")]
     for headers in (form, [*form, *stored]):
         for method, path in (("POST", "/repos"), ("PATCH", "/access"), ("POST", "/tokens"), ("GET", "/repos/acme/web")):
@@ -249,8 +248,10 @@ async def test_operator_requests_are_logged_except_for_probes(service: FakeServi
 
 
 async def test_listing_private_refs_is_logged_once(service: FakeService, tmp_path: Path) -> None:
-    refs, fetch = ("GET", "/acme/web.git/info/refs?service=git-upload-pack"), ("POST", "/acme/web.git/git-upload-pack")
-    line, typed = ("bob/read", "git-upload-pack", "acme/web"), {"Content_Type": "application/x-git-upload-pack-request"}
+    refs = ("GET", "/acme/web.git/info/refs?service=git-upload-pack")
+    fetch = ("POST", "/acme/web.git/git-upload-pack")
+    line = ("bob/read", "git-upload-pack", "acme/web")
+    typed = {"Content_Type": "application/x-git-upload-pack-request"}
     assert await logged(service, tmp_path, "bob-read", refs, fetch, Git_Protocol="version=2", **typed) == [line]
     assert await logged(service, tmp_path, "bob-read", refs) == [line]
     public = refs[0], refs[1].replace("web", "open")

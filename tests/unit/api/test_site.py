@@ -7,7 +7,8 @@ from tests.support.fakes.service import make_config
 
 PUBLIC = "https://git.example.org"
 LFS = "User-Agent: git-lfs|Content-Length: 9"
-OLD_NGINX, NEW_NGINX = "Connection: close|Content-Length: 9|User-Agent: git-lfs", "Content-Length: 9|User-Agent: git-lfs"
+OLD_NGINX = "Connection: close|Content-Length: 9|User-Agent: git-lfs"
+NEW_NGINX = "Content-Length: 9|User-Agent: git-lfs"
 PROXY = "X-Forwarded-Proto: https"
 
 

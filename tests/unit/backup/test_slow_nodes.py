@@ -33,7 +33,8 @@ async def test_a_node_without_the_last_certificate_fetches_it_from_a_peer() -> N
     parts: Any = Mock()
     parts.config.me = NODE
     parts.journal.history = AsyncMock(return_value=(replace(made.entry, certificate=None),))
-    away, other = PeerUnreachable("away"), Mock(entries=(snapshot(at_ms=1).entry,))
+    away = PeerUnreachable("away")
+    other = Mock(entries=(snapshot(at_ms=1).entry,))
     parts.peers.request = AsyncMock(side_effect=[away, Mock(entries=(made.entry,)), away, other])
     snapshots = NodeSnapshots(parts, parts, parts, Mock(), Mock(), Mock(), Mock())
     assert (await snapshots.proof(register)).entry == made.entry

@@ -17,7 +17,8 @@ from tests.support.values.broker import EVERY_KIND, codec, keyrings, tag_all
 from tools.asyncapi import KINDS, document
 
 SCHEMA = ROOT / "tests" / "schemas" / "asyncapi-3.0.0.json"
-ONE, TWO = NodeId("node-1"), NodeId("node-2")
+ONE = NodeId("node-1")
+TWO = NodeId("node-2")
 SAMPLES = {BY_MESSAGE[type(message)].word: message for message in EVERY_KIND if BY_MESSAGE[type(message)] in KINDS}
 
 

@@ -95,7 +95,8 @@ def test_an_envelope_holds_at_most_64_messages() -> None:
 
 
 def test_messages_are_batched_up_to_one_mebibyte_per_envelope() -> None:
-    third, larger = prepare(pack_bytes=MESSAGES_BYTES_MAX // 4), prepare(pack_bytes=MESSAGES_BYTES_MAX)
+    third = prepare(pack_bytes=MESSAGES_BYTES_MAX // 4)
+    larger = prepare(pack_bytes=MESSAGES_BYTES_MAX)
     found = envelopes(third, claim(), third, third, larger, claim(), claim())
     assert [len(each.messages) for each in found] == [3, 1, 1, 2]
     sizes = [len(each.data) for each in found]
@@ -142,7 +143,8 @@ def test_an_envelope_without_a_valid_message_is_refused() -> None:
 def test_only_heartbeats_are_accepted_from_an_older_journal_epoch() -> None:
     """A message is outdated if it was sent before the sender's latest restart (R4)."""
     epoch = JournalEpoch(1, "journal", 5, "fifth-start", 30, 30)
-    before, now = codec(ONE, epoch=replace(epoch, boot=4, boot_id="fourth-start", writes_at_boot=20)), codec(ONE, epoch=epoch)
+    before = codec(ONE, epoch=replace(epoch, boot=4, boot_id="fourth-start", writes_at_boot=20))
+    now = codec(ONE, epoch=epoch)
     receiver = codec(TWO)
     assert receiver.open(sealed(claim(), by=before))
     assert receiver.open(sealed(claim(), by=now))

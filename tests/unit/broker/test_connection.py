@@ -101,7 +101,8 @@ async def test_a_connection_error_is_attributed_to_the_right_broker() -> None:
             seen.setdefault(link.address, set()).add(link.problem)
             await asyncio.sleep(0.001)
         await link.stop()
-    refusing, closing = seen["127.0.0.1:1/v"], seen[f"127.0.0.1:{port}/v"]
+    refusing = seen["127.0.0.1:1/v"]
+    closing = seen[f"127.0.0.1:{port}/v"]
     assert any("refused" in problem for problem in refusing)
     assert not any("refused" in problem for problem in closing)
     assert len(closing - {"connecting", "disconnected"}) == 1, closing
@@ -168,7 +169,8 @@ async def test_a_session_does_not_connect_if_closed_right_after_its_dns_lookup(t
     loop = asyncio.get_running_loop()
     problems: list[object] = []
     loop.set_exception_handler(lambda _, context: problems.append(context.get("exception")))
-    asked, answer = asyncio.Event(), loop.create_future()
+    asked = asyncio.Event()
+    answer = loop.create_future()
 
     async def look_up(*_, **__):
         asked.set()

@@ -19,7 +19,8 @@ from tests.support.in_process.runtime import simulated
 from tests.support.values.broker import claim, codec, keyrings, refused, tag_all
 from tests.support.values.journal import REPO, pack
 
-ONE, TWO = NodeId("node-1"), NodeId("node-2")
+ONE = NodeId("node-1")
+TWO = NodeId("node-2")
 RINGS = keyrings(ONE, TWO)
 
 
@@ -102,7 +103,8 @@ REQUEST = Opened(TWO, tuple(tag_all(claim("node-2"))))
 @simulated
 async def test_a_response_is_delayed_up_to_a_second_to_collect_outgoing_messages() -> None:
     line = Line()
-    transport, loop = await transport_over(line), asyncio.get_running_loop()
+    transport = await transport_over(line)
+    loop = asyncio.get_running_loop()
     began = loop.time()
     assert await transport.receive(REQUEST) == b""
     assert loop.time() - began == pytest.approx(HOLD_S)
@@ -114,7 +116,8 @@ async def test_a_response_is_delayed_up_to_a_second_to_collect_outgoing_messages
 async def test_a_message_is_not_lost_if_it_races_with_the_response_timeout() -> None:
     """The message is posted just before the timeout in one run, and just after the timeout in the other."""
     line = Line()
-    transport, loop = await transport_over(line), asyncio.get_running_loop()
+    transport = await transport_over(line)
+    loop = asyncio.get_running_loop()
     for earlier in (True, False):
         if earlier:
             loop.call_later(HOLD_S, transport.post, TWO, tag_all(refused()))
@@ -156,7 +159,8 @@ async def test_the_oldest_response_is_sent_early_if_too_many_responses_are_waiti
 @pytest.mark.parametrize(("takes_s", "answered"), [(STOP_S / 2, 1), (60.0, 0)])
 async def test_stopping_waits_a_limited_time_for_unsent_messages(takes_s: float, answered: int) -> None:
     line = Line(takes_s)
-    transport, loop = await transport_over(line), asyncio.get_running_loop()
+    transport = await transport_over(line)
+    loop = asyncio.get_running_loop()
     waiting = asyncio.create_task(transport.receive(REQUEST))
     await asyncio.sleep(0)
     transport.post(TWO, tag_all(refused()))

@@ -172,7 +172,9 @@ async def test_cancelling_an_exchange_closes_its_connection() -> None:
 
 
 async def test_cancelling_a_large_request_leaves_no_unhandled_exception() -> None:
-    connected, over, said = asyncio.Event(), asyncio.Event(), []
+    connected = asyncio.Event()
+    over = asyncio.Event()
+    said = []
     asyncio.get_running_loop().set_exception_handler(lambda _, context: said.append(context["message"]))
 
     async def serve(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
@@ -271,7 +273,8 @@ async def test_a_hint_replaces_dns_but_not_the_check_of_the_certificate(
     certificate, key = certify(tmp_path, timedelta(days=1))
     monkeypatch.setenv("SSL_CERT_FILE", str(certificate))
     server = await asyncio.start_server(Server(OK), "127.0.0.2", 0, ssl=ServerCertificate(certificate, key).context)
-    port, hints = server.sockets[0].getsockname()[1], dict.fromkeys(("localhost", "pod.invalid"), ("127.0.0.2",))
+    port = server.sockets[0].getsockname()[1]
+    hints = dict.fromkeys(("localhost", "pod.invalid"), ("127.0.0.2",))
     async with server, aclosing(HttpPeer("node-2", f"https://localhost:{port}", peer_context, hints)) as peer:
         assert await post(peer) == b"yes"
         async with aclosing(HttpPeer("node-2", f"https://pod.invalid:{port}", peer_context, hints)) as misnamed:
@@ -281,7 +284,8 @@ async def test_a_hint_replaces_dns_but_not_the_check_of_the_certificate(
 
 async def test_the_connections_are_closed_even_if_the_caller_is_cancelled_meanwhile() -> None:
     peer = HttpPeer("node-2", "http://127.0.0.1:1", peer_context)
-    session, closing = peer._session("quick"), asyncio.create_task(peer.aclose())
+    session = peer._session("quick")
+    closing = asyncio.create_task(peer.aclose())
     await asyncio.sleep(0)
     closing.cancel()
     await asyncio.wait([closing])

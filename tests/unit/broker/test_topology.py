@@ -67,7 +67,8 @@ def test_every_queue_has_the_requested_type_and_limits_on_length_bytes_and_age(q
 
 def test_quorum_queues_have_explicit_settings() -> None:
     for queue in definitions(MEMBERS, PASSWORDS, 1000, queue_type="quorum")["queues"]:
-        arguments, shelf = queue["arguments"], queue["name"] in (INSPECT_QUEUE, DEAD_QUEUE)
+        arguments = queue["arguments"]
+        shelf = queue["name"] in (INSPECT_QUEUE, DEAD_QUEUE)
         assert arguments["x-delivery-limit"] == (INSPECTIONS_MAX if shelf else DELIVERIES_MAX)
         assert arguments["x-quorum-initial-group-size"] == 3
         assert arguments["x-queue-leader-locator"] == "balanced"
@@ -104,7 +105,8 @@ def test_the_inspect_queue_can_be_resized_or_disabled() -> None:
 
 def matches(binding: str, key: str) -> bool:
     """Implements AMQP topic matching, without ``#``."""
-    pattern, words = binding.split("."), key.split(".")
+    pattern = binding.split(".")
+    words = key.split(".")
     return len(pattern) == len(words) and all(p in ("*", w) for p, w in zip(pattern, words, strict=True))
 
 

@@ -137,7 +137,8 @@ def test_a_request_outlasts_its_timeout_only_while_the_node_is_alive(
     server: Server, monkeypatch: pytest.MonkeyPatch, is_alive: bool
 ) -> None:
     monkeypatch.setattr(rest, "TIMEOUT_S", 0.05)
-    probes, released = [], threading.Event()
+    probes = []
+    released = threading.Event()
 
     def probe(*_: object) -> bool:
         probes.append(is_alive)

@@ -5,7 +5,8 @@ import pytest
 from node.command.cluster.copies import copies_of
 from node.command.doctor.nodes import zones_known
 
-ADD, WATCH = "gitquorum node add NAME --url URL", "gitquorum node list --watch"
+ADD = "gitquorum node add NAME --url URL"
+WATCH = "gitquorum node list --watch"
 FAR = {"region": "eu", "repositories": 0}
 
 

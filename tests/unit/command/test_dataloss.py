@@ -148,11 +148,14 @@ async def test_dataloss_reads_from_the_journal_whether_a_node_has_lost_data(tmp_
 
 
 def test_the_journal_is_copied_again_if_its_wal_was_reset_meanwhile(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
-    database, log, folder = tmp_path / "journal.sqlite", tmp_path / "journal.sqlite-wal", tmp_path / "copy"
+    database = tmp_path / "journal.sqlite"
+    log = tmp_path / "journal.sqlite-wal"
+    folder = tmp_path / "copy"
     folder.mkdir()
     database.write_bytes(b"old")
     log.write_bytes(b"1" * 32 + b"what the file does not have yet")
-    copy, copied = shutil.copy2, list[str]()
+    copy = shutil.copy2
+    copied = list[str]()
 
     def checkpointed(source: Path, target: Path) -> None:
         copy(source, target)

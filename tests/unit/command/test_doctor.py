@@ -68,7 +68,8 @@ def test_a_webhook_key_altered_by_an_editor_is_reported_with_the_cause(tmp_path,
     here = init(Home(tmp_path), nodes=2).nodes[0]
     here.config.write_text('hook_targets = ["https://ci.example.org"]\n' + here.config.read_text())
     file = here.folder / "hook.key"
-    plain, resaved = file.read_bytes(), file.read_text().encode(encoding)
+    plain = file.read_bytes()
+    resaved = file.read_text().encode(encoding)
 
     def check(*running):
         states = [{"health": {"hook_key": fingerprint(key.strip())}} for key in running]

@@ -4,7 +4,8 @@ from node.client.rest import NodeAnswer, NodeSilent
 from node.command.doctor import network
 from node.command.local.home import ClusterNode, Home
 
-OLD, NEW = "http://127.0.0.1:3002", "http://127.0.0.1:4002"
+OLD = "http://127.0.0.1:3002"
+NEW = "http://127.0.0.1:4002"
 UPDATE = (f"gitquorum node update node-2 --url {OLD} --node node-1",)
 
 
@@ -28,7 +29,8 @@ def test_a_former_address_is_suggested_only_if_a_node_answers_there(tmp_path, mo
             raise NodeSilent("refused", sent=False)
         return NodeAnswer(200, {})
 
-    listening, found = set(), statuses(tmp_path, known_at=NEW, serving=False)
+    listening = set()
+    found = statuses(tmp_path, known_at=NEW, serving=False)
     (tmp_path / "node.toml").write_text(f'[[members]]\nid = "node-2"\nurl = "{OLD}/"\n')
     monkeypatch.setattr(network, "request", request)
     assert network.moved_back(Home(tmp_path), found) == []

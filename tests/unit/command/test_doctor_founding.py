@@ -7,7 +7,8 @@ import pytest
 from node.command.doctor.founding import one_cluster
 from node.command.local.home import ClusterNode
 
-OLD, NEW = "a" * 16, "b" * 16
+OLD = "a" * 16
+NEW = "b" * 16
 
 
 def node(number, cluster, *, peers=2, ready=False, repositories=1):

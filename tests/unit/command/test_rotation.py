@@ -59,7 +59,10 @@ class Machines:
             file = folder / "node.toml"
             file.write_text('hook_targets = ["https://ci.example.org"]\nssh_port = 22\n' + file.read_text())
         self.configs = {number: Config.from_file(folder / "node.toml") for number, folder in self.folders.items()}
-        self.down, self.removed, self.wire, self._capsys = set(), set(), [], capsys
+        self.down = set()
+        self.removed = set()
+        self.wire = []
+        self._capsys = capsys
         by_path = {config.private_key.parent: config for config in self.configs.values()}
         monkeypatch.setattr(Config, "from_file", lambda path: by_path[path.parent])  # parsing the file is slow
         monkeypatch.setattr("node.command.rotation.holders.request", self.request)
@@ -156,7 +159,9 @@ def test_a_rotation_killed_at_any_write_can_be_continued_on_another_machine(mach
     for name in ("replace", "unlink"):
         monkeypatch.setattr(os, name, deadly(getattr(os, name)))
     for step in count(1):
-        (old,), killed, left = machines.keys(kind)[0], False, step
+        (old,) = machines.keys(kind)[0]
+        killed = False
+        left = step
         for command in ("begin", "finish"):
             try:
                 run(1, command)
@@ -226,7 +231,8 @@ def test_a_node_sends_no_secrets_unless_it_can_confirm_the_member_list(machines)
 
 
 def test_a_rotation_run_in_a_copied_folder_does_not_affect_running_nodes(machines, monkeypatch, tmp_path):
-    before, machines.folders[4] = machines.keys("ssh"), shutil.copytree(machines.folders[1], tmp_path / "staging")
+    before = machines.keys("ssh")
+    machines.folders[4] = shutil.copytree(machines.folders[1], tmp_path / "staging")
     monkeypatch.setattr(Config, "from_file", FROM_FILE)
     assert machines.run(4, "ssh rotate --now --yes") == Exit.UNAVAILABLE
     assert "only a copy" in machines.said
@@ -338,7 +344,8 @@ def test_docker_compose_folders_are_rotated_on_the_host(tmp_path, monkeypatch, c
 
 def test_rotating_the_ca_of_a_helm_release_also_replaces_its_tls_key(tmp_path, capsys):
     init_helm(tmp_path, "dev/git", 3, [], "test", Recorder())
-    keys, old = tmp_path / "git-helm/keys", tmp_path / "old"
+    keys = tmp_path / "git-helm/keys"
+    old = tmp_path / "old"
     shutil.copytree(keys, old)
     capsys.readouterr()
     assert main(["-C", str(keys.parent), "ca", "rotate", "--json"]) == Exit.OK

@@ -13,7 +13,8 @@ COPY = Copy(VoterSet((NodeId("node-1"),)), frozenset(), 0)
 
 
 def test_a_receiver_that_is_down_for_a_day_is_retried_every_ten_minutes() -> None:
-    backlog, tries = Backlog("hook:ci", Hook("https://ci.example.org", ("*",), "ada", 0)), []
+    backlog = Backlog("hook:ci", Hook("https://ci.example.org", ("*",), "ada", 0))
+    tries = []
     for number in range(5):
         backlog.moved(RepoId(f"acme/r{number}"), 2, COPY, 0)
     for now in range(86_400):
@@ -36,7 +37,8 @@ def test_a_long_backlog_is_scanned_completely_in_batches() -> None:
 
 
 def test_a_pause_that_a_fast_clock_has_dated_does_not_hold_events_back() -> None:
-    pauses, now_ms = Pauses(), 10**12
+    pauses = Pauses()
+    now_ms = 10**12
     for ahead_ms, reason in ((0, "busy, and asked to wait 60 s"), (500 * 86_400_000, "")):
         pauses.refused("ci", Reception(429, "busy", 60), now_ms + ahead_ms)
         assert pauses.reason("ci", now_ms) == reason

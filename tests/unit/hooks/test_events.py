@@ -150,7 +150,8 @@ async def test_a_push_is_reported_even_after_many_commit_status_updates(monkeypa
         await world.make("bob/web")
         await world.hook("bob/*")
         for number in range(8):
-            command, name = Command(f"{STATUSES_PREFIX}0{number}", ZERO_OID, oid(1)), RepositoryName.parse("bob/web")
+            command = Command(f"{STATUSES_PREFIX}0{number}", ZERO_OID, oid(1))
+            name = RepositoryName.parse("bob/web")
             outcome = await push_to(world.service, name, [command], by=OPERATOR, options=[RESTORE_OPTION])
             assert outcome.position
         await world.move("bob/web")

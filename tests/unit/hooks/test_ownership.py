@@ -168,10 +168,12 @@ async def test_the_pages_of_a_listing_have_each_hook_once(monkeypatch, limit):
         for name, repos in wanted.items():
             await world.hook(*repos, name=name, by=BOB if name == "e" else ADA)
         for by in (BOB, ADA):
-            found, after = [], ""
+            found = []
+            after = ""
             while after is not None:
                 page = await world.service.hooks.states(by, after=after, limit=limit)
-                found, after = found + [each.name for each in page], page.next
+                found = found + [each.name for each in page]
+                after = page.next
             assert sorted(found) == list(wanted)
 
 
@@ -201,7 +203,8 @@ async def test_the_migration_keeps_secrets_and_cursors_and_gives_no_hook_more_ri
         await world.drop("eve/gone")
         await world.move("eve/web", ["one"])
         await world.settle(10)
-        before, delivery = dict(world.service.access.state.hooks), world[A].runtime.hooks.delivery
+        before = dict(world.service.access.state.hooks)
+        delivery = world[A].runtime.hooks.delivery
         assert {hook.owned for hook in before.values()} == {None}
 
         await world.finalize()

@@ -68,7 +68,8 @@ async def test_a_connection_error_does_not_reveal_the_url(receivers: HttpReceive
 
 
 async def test_nothing_is_sent_to_a_receiver_with_an_untrusted_certificate(receivers: HttpReceivers, tmp_path: Path) -> None:
-    context, served = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER), []
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    served = []
     context.load_cert_chain(*certify(tmp_path))
     async with await asyncio.start_server(lambda *streams: served.append(streams), "127.0.0.1", 0, ssl=context) as server:
         reception = await receivers.post(f"https://localhost:{server.sockets[0].getsockname()[1]}/", {}, b"{}")

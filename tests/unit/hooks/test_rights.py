@@ -38,7 +38,8 @@ async def test_adding_a_hook_requires_admin_rights_on_all_its_repositories() -> 
 @simulated
 async def test_only_the_owner_and_cluster_admins_can_manage_a_hook() -> None:
     async with HookCluster() as world:
-        first, hooks = await world.hook("bob/*"), world[B].service.hooks
+        first = await world.hook("bob/*")
+        hooks = world[B].service.hooks
         assert [len(await hooks.states(by)) for by in (BOB, ADA, OPERATOR, EVE)] == [1, 1, 1, 0]
         for act in (hooks.test, hooks.remove):
             for name in ("ci", "absent"):
@@ -104,7 +105,8 @@ async def test_a_hook_of_level_3_receives_nothing_once_its_creator_loses_read_ac
         await world.move("eve/web")
         await world.settle()
         await world.edit(patch)
-        tried, world.receiver.status = len(world.receiver.tried), lambda posted: 200
+        tried = len(world.receiver.tried)
+        world.receiver.status = lambda posted: 200
         await world.move("eve/web")
         await world.settle(0.3)
         (state,) = await world.service.hooks.states(ADA)
@@ -144,7 +146,9 @@ async def test_stale_access_records_do_not_leak_events_of_a_recreated_repository
         await world.hook("eve/web")
         await world.settle()
         access = world[world.sender("eve/web")].service.access
-        old, refs, taken = access.state, access.refs, access._loaded
+        old = access.state
+        refs = access.refs
+        taken = access._loaded
         await world.drop("eve/web")
         await world.make("eve/web")
         await world.move("eve/web", ["secret"])

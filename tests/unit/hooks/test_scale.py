@@ -14,11 +14,9 @@ from tests.unit.hooks.hook_cluster import BOB, TARGET, URL, HookCluster
 async def work_beside(count, monkeypatch):
     """Counts what the nodes read and exchange for a push, while ``count`` idle repositories each have a hook and a cursor."""
     idle = {f"hook:h{number}": Hook(URL, (f"eve/r{number}",), "eve", 1, owned=True) for number in range(count)}
-    others, work, stored = (
-        AccessState().updated({tag_of(name): encode(hook) for name, hook in idle.items()}),
-        Counter(),
-        AccessState.stored,
-    )
+    others = AccessState().updated({tag_of(name): encode(hook) for name, hook in idle.items()})
+    work = Counter()
+    stored = AccessState.stored
 
     def counted(state, tag):
         work["hook records"] += tag.startswith("refs/tags/hook/")
@@ -68,7 +66,8 @@ async def test_a_restarted_node_reads_only_the_repositories_that_have_events_wai
             await world.move(name)
         await world.settle(70)
         await world[A].crash()
-        world[A].cursors.read_count, world.receiver.status = 0, lambda posted: 200
+        world[A].cursors.read_count = 0
+        world.receiver.status = lambda posted: 200
         await world[A].start()
         await world.settle()
         assert sorted(world.spans()) == [(name, 1, 2) for name in names]
@@ -112,7 +111,8 @@ async def test_a_sender_that_has_passed_over_an_event_learns_of_it_from_the_othe
         await world.make("bob/web")
         await world.hook("bob/web")
         await world.settle()
-        first, skipped = world.sender("bob/web"), []
+        first = world.sender("bob/web")
+        skipped = []
         monkeypatch.setattr(world[first].runtime.hooks._follower, "_hooks_of", lambda row: skipped.append(row) or {})
         await world.move("bob/web")
         await world.settle()

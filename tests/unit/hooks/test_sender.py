@@ -59,7 +59,8 @@ async def test_another_node_delivers_the_events_if_the_sender_is_partitioned() -
     async with HookCluster() as world:
         await world.make("bob/web")
         await world.hook("bob/*")
-        first, world.receiver.status = world.sender("bob/web"), lambda posted: 503
+        first = world.sender("bob/web")
+        world.receiver.status = lambda posted: 503
         await world.move("bob/web")
         await world.settle(3.2)
         world.network.cut |= {frozenset((first, node)) for node in world.nodes if node != first}
@@ -87,7 +88,8 @@ async def test_events_are_repeated_only_if_several_nodes_forget_what_was_deliver
         for number, box in enumerate(world.boxes.values()):
             await box.crash()
             if number < lost:
-                box.cursors.cursors, box.cursors.saved = {}, None
+                box.cursors.cursors = {}
+                box.cursors.saved = None
         for box in world.boxes.values():
             await box.start()
         await world.settle(30)
@@ -177,8 +179,10 @@ async def test_hanging_receivers_do_not_delay_pushes_or_other_hooks() -> None:
 @simulated
 async def test_a_sender_does_no_work_unless_there_are_hooks_and_new_changes(monkeypatch: pytest.MonkeyPatch) -> None:
     async with HookCluster() as world:
-        sender, calls = world[A].runtime.hooks, Counter[str]()
-        one_round, page = sender._round, sender.page
+        sender = world[A].runtime.hooks
+        calls = Counter[str]()
+        one_round = sender._round
+        page = sender.page
 
         async def counted_round() -> None:
             calls["rounds"] += 1

@@ -7,7 +7,9 @@ from node.importing.hosts.hosted import HostedRepository
 from node.importing.hosts.listing import GITLAB, Host
 from node.importing.hosts.releases.gitlab import releases
 
-HOST, UPLOAD, PACKAGE = "https://git.example.org", f"uploads/{'0f' * 16}/app.zip", "packages/generic/app/1.0/app.zip"
+HOST = "https://git.example.org"
+UPLOAD = f"uploads/{'0f' * 16}/app.zip"
+PACKAGE = "packages/generic/app/1.0/app.zip"
 
 
 class Api:
@@ -25,7 +27,8 @@ class Api:
 
 def fetched(link, web=HOST):
     """Returns what is requested for the link, below the API of the project ``acme/web.js``."""
-    host, project = Host(GITLAB, web, f"{web}/api/v4", "acme"), HostedRepository(path_with_namespace="acme/web.js", id=7)
+    host = Host(GITLAB, web, f"{web}/api/v4", "acme")
+    project = HostedRepository(path_with_namespace="acme/web.js", id=7)
     (release,) = releases(Api(link), host, project, None)
     assert len(release.files) + len(release.links) == 1
     return release.files[0].url.removeprefix(f"{web}/api/v4/projects/acme%2Fweb.js/") if release.files else None

@@ -49,7 +49,9 @@ def script(path: Path, text: str) -> None:
 
 class Machine:
     def __init__(self, root: Path, monkeypatch) -> None:
-        self.root, self.releases, self._monkeypatch = root, Releases(root), monkeypatch
+        self.root = root
+        self.releases = Releases(root)
+        self._monkeypatch = monkeypatch
         self.systemd = root / "systemd"
         script(self.systemd / "systemctl", SYSTEMCTL)
         self.set(load="not-found", state="inactive", pid=0, restarts="", program=self.releases.launcher)

@@ -10,7 +10,8 @@ from tools.installer.output import InstallError
 @pytest.mark.parametrize("number", [1, 2, 3])
 @pytest.mark.parametrize("skew_s", [0, -11])
 def test_a_node_checks_the_others_and_stops_within_its_own_slot_of_the_first_nodes_clock(clock, number, skew_s):
-    state, began = status(), []
+    state = status()
+    began = []
     state["nodes"][number - 1]["health"]["clock_offsets_s"] = {"node-1": skew_s}
 
     def read():

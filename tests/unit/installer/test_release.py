@@ -57,7 +57,8 @@ def test_the_units_variables_are_read_as_systemd_reads_them(fresh):
 def test_the_probe_reads_a_real_configuration_and_journal(tmp_path, capsys):
     probe = runpy.run_path(str(PROBE))["main"]
     init_machines(tmp_path, ["https://git1.example.org"], "gitquorum", Output())
-    config, data = tmp_path / "git1.example.org/node.toml", tmp_path / "git1.example.org/data"
+    config = tmp_path / "git1.example.org/node.toml"
+    data = tmp_path / "git1.example.org/data"
     data.mkdir()
     with closing(open_database(data, "node-1", "gitquorum")[0]) as db:
         expected = {"node_id": "node-1", "supported_level": HIGHEST, "journal_is_too_new": False, "suspect_after_s": 1.5}

@@ -110,7 +110,8 @@ def test_a_folder_that_others_can_write_is_refused(machine):
 @pytest.mark.slow
 def test_a_node_that_pip_installed_is_upgraded_and_goes_back_after_an_interruption_at_any_write(fresh, monkeypatch):
     fresh.release("pip")
-    program, sync = fresh.releases.launcher.read_bytes(), releases.sync
+    program = fresh.releases.launcher.read_bytes()
+    sync = releases.sync
     for step in count():
         fresh.releases.launcher.unlink()
         (fresh.releases.home / "previous").unlink(missing_ok=True)

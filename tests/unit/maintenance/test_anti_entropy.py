@@ -70,7 +70,8 @@ async def test_the_replica_with_the_minority_digest_is_set_aside_and_rebuilt() -
 @simulated
 async def test_building_the_hash_tree_does_not_delay_heartbeat_replies() -> None:
     async with cluster_with_repository(settle_s=3, **OFTEN) as cluster:
-        box, made = cluster[C], asyncio.Event()
+        box = cluster[C]
+        made = asyncio.Event()
         await box.crash()
         grow = box.journal.tree.grow
 

@@ -48,7 +48,8 @@ class Peer:
 @simulated
 async def test_the_journal_of_a_rejoined_peer_is_read_from_the_beginning() -> None:
     """After a rejoin, the journal reuses the sequence numbers of dropped rows, so new rows may go unnoticed."""
-    peer, nobody_is_loaded = Peer(), None
+    peer = Peer()
+    nobody_is_loaded = None
     lag_detector = LagDetector(peer, nobody_is_loaded, None, MemoryJournal(B).followed, SystemClock(), Tasks())  # type: ignore[arg-type]
     peer.sequence = 5
     lag_detector.on_pong(A, peer.pong(1))
@@ -64,7 +65,8 @@ async def test_the_journal_of_a_rejoined_peer_is_read_from_the_beginning() -> No
 
 @simulated
 async def test_a_reply_from_an_old_incarnation_is_not_attributed_to_the_new_incarnation() -> None:
-    peer, nobody_is_loaded = Peer(), None
+    peer = Peer()
+    nobody_is_loaded = None
     lag_detector = LagDetector(peer, nobody_is_loaded, None, MemoryJournal(B).followed, SystemClock(), Tasks())  # type: ignore[arg-type]
     peer.sequence = 5
     lag_detector.on_pong(A, peer.pong(1))
@@ -76,7 +78,8 @@ async def test_a_reply_from_an_old_incarnation_is_not_attributed_to_the_new_inca
 
 @simulated
 async def test_a_busy_peer_is_asked_once_per_heartbeat() -> None:
-    peer, nobody_is_loaded = Peer(), None
+    peer = Peer()
+    nobody_is_loaded = None
     lag_detector = LagDetector(peer, nobody_is_loaded, None, MemoryJournal(B).followed, SystemClock(), Tasks())  # type: ignore[arg-type]
     for heartbeats in (1, 2, 3):
         peer.sequence += 1
@@ -116,7 +119,8 @@ async def test_heartbeats_reveal_a_missed_push_even_if_the_disk_is_slow(read_s: 
             return await changed(since, limit, **options)
 
         cluster[cluster.first].journal.changed = slowly
-        lost, late = cluster.lose(missed), await cluster[cluster.leaver].replica()
+        lost = cluster.lose(missed)
+        late = await cluster[cluster.leaver].replica()
         assert (await cluster.push(cluster.first, 2, 1)).kind is OutcomeKind.COMMITTED
         assert late.applied == 2
         for _ in range(50):
@@ -158,7 +162,8 @@ async def test_a_node_does_not_count_as_lagging_behind_a_removed_peer() -> None:
 
 @simulated
 async def test_a_failed_query_makes_a_node_count_as_lagging_only_until_the_next_heartbeat() -> None:
-    peer, followed = Peer(), MemoryJournal(B).followed
+    peer = Peer()
+    followed = MemoryJournal(B).followed
     lag_detector = LagDetector(peer, None, None, followed, SystemClock(), Tasks())  # type: ignore[arg-type]
     peer.sequence = 5
     await followed.keep(A, Bookmark("journal", 1, 5))

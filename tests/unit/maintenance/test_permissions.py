@@ -19,7 +19,10 @@ from tests.support.waiting import until
 @pytest.fixture
 def denied(monkeypatch):
     """Simulates paths owned by another user. Setting file modes would not work, because tests may run as root."""
-    paths, real_open, real_access, me = set(), os.open, os.access, os.geteuid()
+    paths = set()
+    real_open = os.open
+    real_access = os.access
+    me = os.geteuid()
 
     def open_(path, *args, **kwargs):
         if str(path) in paths:

@@ -113,8 +113,10 @@ async def test_pushes_are_accepted_while_a_slow_damage_check_is_running(monkeypa
     monkeypatch.setattr("node.maintenance.repair.replica_check.PAUSED_REFS_MAX", 0)
     async with cluster_with_pushes() as cluster:
         await cluster.settle(3)
-        store, replica = cluster[B].store, await cluster[B].replica()
-        verify_refs, checks = store.checker.verify_refs, []
+        store = cluster[B].store
+        replica = await cluster[B].replica()
+        verify_refs = store.checker.verify_refs
+        checks = []
 
         async def slow(register: Register) -> Sequence[Finding]:
             checks.append(await verify_refs(register))
@@ -166,7 +168,8 @@ async def test_a_pack_is_read_again_after_an_interrupted_repair() -> None:
         store = cluster[B].store
         good = dict(store.repositories[str(NAME)].packs)
         damaged_pack(cluster, noticed=True)
-        restage, disturbed = store.repairer.restage, 0
+        restage = store.repairer.restage
+        disturbed = 0
 
         async def swept(pack: PackRef, read: Callable[[bool, int], AsyncIterator[bytes]]) -> None:
             nonlocal disturbed
@@ -197,7 +200,8 @@ async def test_a_replica_that_cannot_be_repaired_yet_is_set_aside_and_reported()
 @simulated
 async def test_repeated_requests_for_unknown_objects_trigger_few_checks() -> None:
     async with cluster_with_pushes() as cluster:
-        box, read = cluster[B], list[str]()
+        box = cluster[B]
+        read = list[str]()
         verify = box.store.checker.verify_pack
 
         async def verified(name: str, pack: PackRef, spend: Spend) -> Finding | None:
@@ -238,9 +242,11 @@ async def test_damage_visible_only_to_clients_is_found_by_a_background_check() -
 @simulated
 async def test_a_client_that_retries_after_a_corrupt_response_gets_correct_data() -> None:
     async with cluster_with_pushes() as cluster:
-        store, found = cluster[B].store, list[bool]()
+        store = cluster[B].store
+        found = list[bool]()
         damaged_pack(cluster, noticed=False)
-        verify, answer = store.checker.verify_pack, store.reader.upload_pack
+        verify = store.checker.verify_pack
+        answer = store.reader.upload_pack
 
         async def slow(name: str, pack: PackRef, spend: Spend) -> Finding | None:
             await asyncio.sleep(0.1)
@@ -282,7 +288,8 @@ async def test_a_read_waits_for_the_repair_of_a_set_aside_replica() -> None:
 @simulated
 async def test_client_input_echoed_by_git_is_not_mistaken_for_damage() -> None:
     async with cluster_with_pushes() as cluster:
-        value, name = await applied(cluster), f"pack-{'0' * 40}"
+        value = await applied(cluster)
+        name = f"pack-{'0' * 40}"
         for said in (
             f"upload-pack: protocol error, expected to get object ID, not 'want {name}'",
             f"unexpected line: '{name}'; 'Input/output error'",
@@ -355,7 +362,9 @@ async def test_failing_requests_do_not_postpone_the_next_repair_attempt() -> Non
 @simulated
 async def test_damage_found_by_two_checks_is_repaired_once() -> None:
     async with cluster_with_pushes() as cluster:
-        name, fetched, fetch = damaged_pack(cluster, noticed=True), list[str](), cluster[B].store.repairer.restage
+        name = damaged_pack(cluster, noticed=True)
+        fetched = list[str]()
+        fetch = cluster[B].store.repairer.restage
 
         async def slow(pack: PackRef, read: Callable[[bool, int], AsyncIterator[bytes]]) -> None:
             fetched.append(pack.name)
@@ -485,7 +494,8 @@ async def test_the_report_on_many_lost_packs_is_short() -> None:
 async def test_a_pack_lost_during_its_repair_is_downloaded_again() -> None:
     async with cluster_with_pushes() as cluster:
         store = cluster[B].store
-        packs, restore = store.repositories[str(NAME)].packs, store.repairer.restore_pack
+        packs = store.repositories[str(NAME)].packs
+        restore = store.repairer.restore_pack
         before = dict(packs)
 
         async def lost_again(name: str, pack: PackRef) -> None:

@@ -181,7 +181,8 @@ async def test_the_home_region_can_be_changed_for_a_repository_or_the_whole_clus
 @simulated
 async def test_a_wrong_region_is_refused_and_changes_nothing():
     async with Regions() as cluster:
-        service, before = cluster[A].service, cluster[A].runtime.cluster.catalog.version
+        service = cluster[A].service
+        before = cluster[A].runtime.cluster.catalog.version
         with pytest.raises(RecordRefused, match="no region 'ue'; this cluster has: us, eu"):
             await service.names.create(OTHER, by=Credential(), head=None, key=None, home="ue")
         with pytest.raises(RecordRefused, match="lower-case"):
@@ -207,7 +208,8 @@ async def test_a_wrong_region_is_refused_and_changes_nothing():
 @simulated
 async def test_a_partitioned_node_uses_only_unexpired_access_records_after_a_restart(down_s, ahead_ms, serves):
     async with Regions(access_max_age_s=120) as cluster:
-        box, loop = cluster[cluster.replica], asyncio.get_running_loop()
+        box = cluster[cluster.replica]
+        loop = asyncio.get_running_loop()
         await cluster.settle(60)
         cluster.linked = False
         await box.crash()

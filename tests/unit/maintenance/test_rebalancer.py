@@ -57,7 +57,8 @@ def total(cluster, metric):
 @simulated
 async def test_the_copies_of_a_dead_node_are_recreated_automatically():
     async with Placed(6, replace_after_s=8) as cluster:
-        names, dead = [NAME, *await filled(cluster, 6)], cluster.first
+        names = [NAME, *await filled(cluster, 6)]
+        dead = cluster.first
         await cluster.rebalanced()
         lost = sum(dead in cluster.voters(name).nodes for name in (*names, ACCESS_REPOSITORY))
         await cluster[dead].crash()
@@ -99,7 +100,8 @@ async def test_a_node_receives_at_most_two_copies_at_a_time():
         transfers = cluster[cluster.leaver].runtime.activity.transfers
         await cluster.wait_for(lambda: transfers.incoming.keys() - {ACCESS_REPOSITORY.key})
         assert total(cluster, "moves_pending")
-        before, at_once = transfers.received_bytes, set()
+        before = transfers.received_bytes
+        at_once = set()
         for _ in range(15):
             await asyncio.sleep(0.1)
             at_once.add(len(transfers.incoming))
@@ -140,7 +142,8 @@ async def test_client_traffic_delays_rebalancing_but_not_draining(monkeypatch):
     monkeypatch.setattr("node.placement.moves.rebalancer.BALANCE_REST_SHARE", 10**6)
     monkeypatch.setattr("node.placement.moves.rebalancer.BALANCE_REST_S_MAX", 1000)
     async with Placed(3) as cluster:
-        names, writing = await filled(cluster, 12, b""), True
+        names = await filled(cluster, 12, b"")
+        writing = True
         for box in cluster.boxes.values():
             box.runtime.activity.transfers.clients_wait = lambda: writing
 

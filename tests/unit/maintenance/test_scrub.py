@@ -140,7 +140,8 @@ async def test_a_repair_interrupted_by_a_crash_resumes_at_the_next_start() -> No
 async def test_the_scrub_repairs_a_replica_that_failed_during_replay() -> None:
     """The replica was set aside during replay and is not loaded. The scrub must not wait for the replica to apply changes."""
     async with cluster_with_pushes() as cluster:
-        runtime, journal = cluster[B].runtime, cluster[B].journal
+        runtime = cluster[B].runtime
+        journal = cluster[B].journal
         await replicas(runtime).leave("a start that replayed nothing of it")
         await journal.flush()
         rows(journal)[KEY].synced = 1
@@ -239,7 +240,8 @@ async def test_a_damaged_journal_is_rebuilt_before_the_node_rejoins() -> None:
     async with cluster_with_pushes() as cluster:
         box = cluster[B]
         tried = box.journal.epochs.member_record.tried
-        rebuild, seen = box.journal.integrity.rebuild, list[int]()
+        rebuild = box.journal.integrity.rebuild
+        seen = list[int]()
 
         async def rebuilt() -> None:
             seen.append(box.journal.epochs.member_record.tried)
@@ -318,7 +320,8 @@ async def test_a_scrub_pass_stops_when_the_node_starts_rejoining() -> None:
         await cluster.create(A, RepositoryName("zoe", "last"))
         await cluster.settle(3)
         box = cluster[B]
-        verify, looked = box.store.checker.verify_refs, list[str]()
+        verify = box.store.checker.verify_refs
+        looked = list[str]()
 
         async def lost(register: Register) -> Sequence[Finding]:
             looked.append(register.name)
@@ -410,7 +413,8 @@ def test_a_set_aside_replica_is_rechecked_soon_after_a_failed_check(fault: Excep
             box = cluster[B]
             await box.crash()
             await box.journal.set_aside(KEY, SetAside(Cause.DAMAGED, "replay found something"))
-            verify, faults = box.store.checker.verify_objects, [fault]
+            verify = box.store.checker.verify_objects
+            faults = [fault]
 
             async def looked(name: str) -> Finding | None:
                 if faults:
@@ -451,7 +455,8 @@ async def test_the_scrub_repairs_a_replica_that_was_set_aside_during_a_short_rej
         assert (await cluster.push(A, 1, content=b"first")).kind is OutcomeKind.COMMITTED
         await cluster.settle(1.8)
         box.store.failures["apply"] = WrongKind("something else is there")
-        membership, began = box.runtime.membership, asyncio.get_running_loop().time()
+        membership = box.runtime.membership
+        began = asyncio.get_running_loop().time()
         membership.lose("a test says so")
         while membership.refusal:  # noqa: ASYNC110  (there is nobody who could tell)
             await asyncio.sleep(0.01)
@@ -480,7 +485,8 @@ async def test_a_requested_check_of_one_repository_is_not_throttled() -> None:
 @simulated
 async def test_urgent_checks_do_not_wait_for_a_full_scrub_pass_to_finish() -> None:
     """Waiting for the end of the pass could take hours with large repositories."""
-    other, third = RepositoryName("zoe", "other"), RepositoryName("zoe", "third")
+    other = RepositoryName("zoe", "other")
+    third = RepositoryName("zoe", "third")
     async with InProcessCluster(scrub_bytes_per_s=1024.0) as cluster:
         for name in (NAME, other, third):
             await cluster.create(A, name)
@@ -505,7 +511,9 @@ async def test_urgent_checks_do_not_wait_for_a_full_scrub_pass_to_finish() -> No
 async def test_a_repository_is_never_checked_twice_concurrently() -> None:
     async with cluster_with_pushes() as cluster:
         box = cluster[B]
-        verify, looking, most = box.store.checker.verify_objects, 0, 0
+        verify = box.store.checker.verify_objects
+        looking = 0
+        most = 0
 
         async def looked(name: str) -> Finding | None:
             nonlocal looking, most
@@ -531,7 +539,8 @@ async def test_a_repository_is_never_checked_twice_concurrently() -> None:
 async def test_a_failed_full_pass_is_retried_with_backoff() -> None:
     """Damage that is not tied to a repository starts a full pass. A failed pass must not restart every second."""
     async with cluster_with_pushes() as cluster:
-        integrity, asked = cluster[B].journal.integrity, list[str]()
+        integrity = cluster[B].journal.integrity
+        asked = list[str]()
 
         async def broken(after: str, limit: int) -> Sequence[RepoId]:
             asked.append(after)
@@ -552,7 +561,9 @@ async def test_a_repair_is_suspended_during_a_rejoin() -> None:
     """A concurrent repair would write refs during the restore, and would readmit the replica before the rejoin was done."""
     async with cluster_with_pushes() as cluster:
         box = cluster[B]
-        membership, repair, ended = box.runtime.membership, box.store.repairer.repair_refs, list[str]()
+        membership = box.runtime.membership
+        repair = box.store.repairer.repair_refs
+        ended = list[str]()
 
         async def slow(register: Register) -> None:
             try:

@@ -62,7 +62,8 @@ async def stopped(cluster):
 async def grown(cluster):
     """Grows the cluster from one node to three. Returns earlier copies of the founder's data directory and key folder."""
     await pushed(cluster)
-    old, key = (await stopped(cluster))[A], copy.copy(cluster[A].key)
+    old = (await stopped(cluster))[A]
+    key = copy.copy(cluster[A].key)
     await cluster[A].start()
     await cluster.add_node(), await cluster.add_node()
     await cluster.rebalanced()
@@ -79,7 +80,8 @@ async def rejoined(box):
 async def test_a_node_waits_until_its_volume_is_mounted_and_then_resumes():
     async with InProcessCluster() as cluster:
         await pushed(cluster)
-        before, volumes = state(cluster[A]).cluster_id, await stopped(cluster)
+        before = state(cluster[A]).cluster_id
+        volumes = await stopped(cluster)
         for box in cluster.boxes.values():
             await restart(box)
         await cluster.settle(20)
@@ -96,7 +98,8 @@ async def test_a_node_waits_until_its_volume_is_mounted_and_then_resumes():
 async def test_an_accidental_second_cluster_is_reported_and_both_clusters_stay_intact():
     async with InProcessCluster() as cluster:
         await pushed(cluster)
-        first, volumes = state(cluster[A]).cluster_id, await stopped(cluster)
+        first = state(cluster[A]).cluster_id
+        volumes = await stopped(cluster)
         for box in cluster.boxes.values():
             await restart(box, key=read_only())
         await cluster.settle(3)
@@ -124,7 +127,8 @@ async def test_a_node_of_another_cluster_is_ignored_for_upgrades_and_rejoins():
     cluster[C].journal.levels.current = UNAWARE
     async with cluster:
         await pushed(cluster)
-        key, volumes = cluster[B].key, await stopped(cluster)
+        key = cluster[B].key
+        volumes = await stopped(cluster)
         for box in cluster.boxes.values():
             await restart(box, key=read_only())
         await cluster.settle(3)
@@ -249,7 +253,8 @@ async def test_both_clusters_report_the_conflict_if_a_founder_starts_a_second_cl
         await cluster.settle(5)
         cluster.network.cut = set()
         await cluster.settle(5)
-        first, second = state(cluster[B]).cluster_id, state(cluster[A]).cluster_id
+        first = state(cluster[B]).cluster_id
+        second = state(cluster[A]).cluster_id
         assert state(cluster[A]).other_clusters == ((B, first), (C, first))
         assert state(cluster[B]).other_clusters == ((A, second),)
         assert (state(cluster[A]).member_state, B in cluster[A].runtime.nodes) == ("member", False)
@@ -259,7 +264,8 @@ async def test_both_clusters_report_the_conflict_if_a_founder_starts_a_second_cl
 async def test_a_node_accepts_only_vouchers_that_it_signed_itself():
     async with InProcessCluster((A,), replicas=3) as cluster:
         await grown(cluster)
-        voucher, check = cluster[C].runtime.cluster.peers.identity.vouchers[A], cluster[A].runtime.serving.on_voucher
+        voucher = cluster[C].runtime.cluster.peers.identity.vouchers[A]
+        check = cluster[A].runtime.serving.on_voucher
         assert await check(voucher)
         assert [await check(each) for each in (b"", voucher[:-1], voucher.replace(b"node-3", b"node-9"))] == [None] * 3
         assert await cluster[B].runtime.serving.on_voucher(voucher) is None

@@ -19,7 +19,8 @@ from node.storage.node_list import DiskFolder, load_nodes
 from tests.support.in_process.runtime import A, B, C, InProcessCluster, simulated
 
 RECORD = NodeRecord("http://127.0.0.1:3002")
-KEY, OTHER = Ed25519PrivateKey.generate(), Ed25519PrivateKey.generate()
+KEY = Ed25519PrivateKey.generate()
+OTHER = Ed25519PrivateKey.generate()
 
 
 async def invited(box):
@@ -31,7 +32,8 @@ async def test_an_invitation_shares_the_keys_with_only_one_machine(tmp_path):
     (tmp_path / "hooks").write_text(secret := "the key of webhooks")
     broker = "amqp://node-1:private@127.0.0.1/gitquorum"
     async with InProcessCluster((A,), access="tokens", hook_key=tmp_path / "hooks", sweep_days=30, amqp_url=broker) as cluster:
-        nodes, (invitation, request) = cluster[A].service.nodes, await invited(cluster[A])
+        nodes = cluster[A].service.nodes
+        invitation, request = await invited(cluster[A])
         for _ in range(2):
             sealed = await nodes.join(request)
         welcome = invitation.open(request, sealed, KEY)
@@ -51,7 +53,8 @@ async def test_an_invitation_shares_the_keys_with_only_one_machine(tmp_path):
 @simulated
 async def test_an_invalid_join_request_adds_no_node(flaw):
     async with InProcessCluster((A,), access="tokens") as cluster:
-        nodes, (invitation, request) = cluster[A].service.nodes, await invited(cluster[A])
+        nodes = cluster[A].service.nodes
+        invitation, request = await invited(cluster[A])
         match flaw:
             case "expired":
                 cluster[A].clock.ahead_ms = 1000 * (INVITATION_S + 2)
@@ -116,7 +119,8 @@ async def test_keys_that_are_replaced_without_a_majority_outlast_a_newer_list():
     """Tests I8."""
     async with InProcessCluster(access="tokens", replicas=3) as cluster:
         await cluster[A].service.nodes.set_placement("operator", PlacementUpdate(replicas=3))
-        nodes, before = cluster[A].runtime.nodes, cluster[A].runtime.nodes.current
+        nodes = cluster[A].runtime.nodes
+        before = cluster[A].runtime.nodes.current
         for node in (B, C):
             await cluster[node].crash()
         await cluster.settle(10)

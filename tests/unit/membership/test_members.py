@@ -52,7 +52,8 @@ async def test_a_damaged_row_is_not_mistaken_for_an_edited_member_list(tmp_path)
 async def test_added_nodes_do_not_join_peers_with_an_edited_member_list():
     """Peers can run with an edited list because earlier releases do not check it. The in-memory journal skips the check too."""
     cluster = InProcessCluster(FIVE.nodes)
-    five, cluster.members = cluster.members, cluster.members[:3]
+    five = cluster.members
+    cluster.members = cluster.members[:3]
     for node in (A, B, C):
         await cluster[node].start()
     await cluster.settle(2)
@@ -74,7 +75,8 @@ async def test_new_nodes_do_not_create_a_cluster_until_their_member_lists_agree(
     cluster = InProcessCluster()
     await cluster[B].start()
     await cluster[C].start()
-    three, cluster.members = cluster.members, cluster.members[:2]
+    three = cluster.members
+    cluster.members = cluster.members[:2]
     await cluster[A].start()
     await cluster.settle(5)
     assert {cluster[node].runtime.membership.view().member_state for node in (A, B, C)} == {"new"}

@@ -14,7 +14,8 @@ from node.service.cluster.nodes import NodeUpdate, PlacementUpdate
 from tests.support.in_process.levels import at_level_1
 from tests.support.in_process.runtime import MAIN, A, B, C, InProcessCluster, oid, simulated
 
-D, E = "node-4", "node-5"
+D = "node-4"
+E = "node-5"
 BY = "operator"
 KEY = "11qYAYKxCrfVS/7TyWQHOg7hcvPapiMlrwIaaPcHURo="
 NAMES = [RepositoryName("acme", f"r{number}") for number in range(4)]
@@ -61,7 +62,8 @@ async def test_the_first_node_can_leave_after_the_cluster_has_grown():
 @simulated
 async def test_bad_input_changes_nothing():
     async with InProcessCluster() as cluster:
-        nodes, (_, record) = cluster[A].service.nodes, await cluster.new_machine()
+        nodes = cluster[A].service.nodes
+        _, record = await cluster.new_machine()
 
         async def refused(reason, change, *arguments):
             with pytest.raises((NodeChangeRefused, RecordRefused, KeyRefused), match=reason):

@@ -34,8 +34,11 @@ async def test_an_abandoned_rejoin_attempt_stops_before_the_next_attempt_begins(
         assert (await cluster.push(A, 1)).kind is COMMITTED
         await cluster.settle(2)
         box = cluster[B]
-        runtime, base = box.runtime, (await cluster[B].replica()).register.position
-        rescue, restore, slow = box.store.cleanup.rescue, Restoring.restore, [True]
+        runtime = box.runtime
+        base = (await cluster[B].replica()).register.position
+        rescue = box.store.cleanup.rescue
+        restore = Restoring.restore
+        slow = [True]
 
         async def rescued(register: Register, label: str) -> str:
             if slow:
@@ -70,7 +73,8 @@ async def test_a_rescued_copy_includes_pushes_stored_only_in_the_journal() -> No
         box = cluster[B]
         outcome = await cluster.push(B, 1, content=b"only in the journal")
         assert outcome.kind is COMMITTED
-        pack, base = outcome.change.packs[0].sha256, outcome.position
+        pack = outcome.change.packs[0].sha256
+        base = outcome.position
         assert not box.store.repositories[str(NAME)].packs
         await cluster.settle(0.1)
         cluster.network.rule = lambda sender, to, message: None if B in (sender, to) else 0.001
@@ -88,8 +92,10 @@ async def test_a_rescued_copy_includes_pushes_stored_only_in_the_journal() -> No
 async def test_an_operator_override_writes_the_rejoin_flager_again() -> None:
     """The override cancels the running attempt, which may still clear the marker. A crash would then skip the rejoin."""
     async with cluster_with_repository(settle_s=2) as cluster:
-        box, told = cluster[B], list[str]()
-        epochs, runtime = box.journal.epochs, box.runtime
+        box = cluster[B]
+        told = list[str]()
+        epochs = box.journal.epochs
+        runtime = box.runtime
         mark = epochs.mark_rejoining
 
         async def marked(reason: str, at_ms: int) -> None:
@@ -113,7 +119,8 @@ async def test_an_operator_override_writes_the_rejoin_flager_again() -> None:
 @simulated
 async def test_the_rejoin_continues_if_an_operator_override_fails_to_write_to_disk() -> None:
     async with cluster_with_repository(settle_s=2) as cluster:
-        box, runtime = cluster[B], cluster[B].runtime
+        box = cluster[B]
+        runtime = cluster[B].runtime
         cluster.network.rule = lambda sender, to, message: None if B in (sender, to) else 0.001
         runtime.membership.lose("a test says so")
         await cluster.settle(2)
@@ -129,7 +136,9 @@ async def test_the_rejoin_continues_if_an_operator_override_fails_to_write_to_di
 async def test_an_operator_override_is_refused_until_the_node_is_ready_to_restore() -> None:
     """Otherwise the node would restore data into a damaged journal that is still being rebuilt."""
     async with cluster_with_repository(settle_s=2) as cluster:
-        runtime, journal, done = cluster[B].runtime, cluster[B].journal, asyncio.Event()
+        runtime = cluster[B].runtime
+        journal = cluster[B].journal
+        done = asyncio.Event()
 
         async def first() -> None:
             await done.wait()
@@ -155,7 +164,10 @@ async def test_a_replica_is_reloaded_if_a_rejoin_happens_while_it_is_loading() -
         await box.crash()
         await box.start()
         await cluster.settle(2)
-        runtime, load, slow, read = box.runtime, box.journal.load, [True], asyncio.Event()
+        runtime = box.runtime
+        load = box.journal.load
+        slow = [True]
+        read = asyncio.Event()
         await replicas(runtime).leave("a test says so")
 
         async def loaded(repository: RepoId, members: VoterSet) -> Loaded:

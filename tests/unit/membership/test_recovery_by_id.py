@@ -51,10 +51,12 @@ async def recover(cluster, key, node=C, accept_loss=True):
 
 
 async def stranded(cluster, node=D, **options):
-    found, after = [], ""
+    found = []
+    after = ""
     while after is not None:
         page = await cluster[node].service.recovery.stranded(after, **options)
-        found, after = [*found, *page.repositories], page.next
+        found = [*found, *page.repositories]
+        after = page.next
     return found
 
 
@@ -257,7 +259,8 @@ async def test_recovery_copies_all_packs_even_if_they_need_several_requests():
 @simulated
 async def test_a_repository_with_lost_history_can_be_recovered_once_it_is_archived():
     async with InProcessCluster(FIVE, replicas=3, access="tokens") as cluster:
-        client, key = Client(cluster), "alice/project"
+        client = Client(cluster)
+        key = "alice/project"
         committed(await client.create(key))
         node = cluster[A].runtime.cluster.catalog.wanted(key)[0]
         client = Client(cluster, node)

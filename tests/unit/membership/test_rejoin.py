@@ -36,7 +36,8 @@ from tests.support.in_process.insides import peers, replicas
 from tests.support.in_process.runtime import NAME, A, B, C, InProcessCluster, cluster_with_repository, simulated
 from tests.support.waiting import until
 
-COMMITTED, ABORTED = OutcomeKind.COMMITTED, OutcomeKind.ABORTED
+COMMITTED = OutcomeKind.COMMITTED
+ABORTED = OutcomeKind.ABORTED
 
 
 def standing(cluster: InProcessCluster, node: NodeId) -> str:
@@ -95,7 +96,8 @@ async def test_files_are_downloaded_again_at_once_if_they_are_deleted_during_a_r
         await cluster.settle(2)
         await cluster[B].crash()
         cluster[B].wipe()
-        restore, removed = Restoring.restore, []
+        restore = Restoring.restore
+        removed = []
 
         async def restore_and_lose(self: Restoring) -> str:
             problem = await restore(self)
@@ -209,7 +211,8 @@ async def test_a_rollback_that_loses_a_vote_is_detected_without_a_heartbeat() ->
         assert cluster[B].journal.identity.incarnation == 2
 
 
-D, E = NodeId("node-4"), NodeId("node-5")
+D = NodeId("node-4")
+E = NodeId("node-5")
 
 
 async def _pushed_to_b_c_e_whereupon_b_is_set_back_and_c_wiped(cluster: InProcessCluster) -> None:
@@ -268,7 +271,8 @@ async def test_a_rejoining_node_stores_the_peer_epochs_reported_by_its_sources()
 @simulated
 async def test_a_source_reports_the_epochs_of_all_nodes_except_the_requester() -> None:
     async with cluster_with_repository(settle_s=2) as cluster:
-        serving, epochs = cluster[A].runtime.serving, cluster[A].journal.epochs
+        serving = cluster[A].runtime.serving
+        epochs = cluster[A].journal.epochs
         granted = await serving.on_question(B, Enrol(2, "life"))
         assert isinstance(granted, Enrolment)
         assert (granted.granted, granted.epoch) == (True, epochs.epoch)
@@ -289,7 +293,8 @@ async def test_a_request_from_a_rolled_back_disk_changes_nothing() -> None:
         epoch = replace(cluster[B].journal.epochs.epoch, writes=1, boot=0)
         voters = VoterSet.of((A, B, C)).digest
         claim = TaggedMessage("1", Claim(NAME.key, voters, Ballot(99, B, 0), 1.0))
-        transport, promised = cluster.network.places[A].transport, (await cluster[A].replica()).voter.record.promised
+        transport = cluster.network.places[A].transport
+        promised = (await cluster[A].replica()).voter.record.promised
         assert transport is not None
         transport.arrive(B, claim, Origin(epoch))
         await cluster.settle(1)
@@ -436,7 +441,8 @@ def test_a_bug_in_any_step_restarts_the_rejoin(broken: str, monkeypatch: pytest.
     @simulated
     async def rejoins() -> None:
         async with cluster_with_repository() as cluster:
-            runtime, left = cluster[B].runtime, [2]
+            runtime = cluster[B].runtime
+            left = [2]
 
             def failing(method: Callable[..., Awaitable[object]]) -> Callable[..., Awaitable[object]]:
                 async def call(*args: object, **kwargs: object) -> object:
@@ -636,7 +642,8 @@ async def test_a_node_that_lost_only_its_journal_reuses_the_data_on_its_disk() -
 async def test_a_node_stops_answering_and_reports_why_if_its_journal_is_removed() -> None:
     async with cluster_with_repository() as cluster:
         await pushed(cluster, 1)
-        runtime, journal = cluster[B].runtime, cluster[B].journal
+        runtime = cluster[B].runtime
+        journal = cluster[B].journal
         journal.gone, journal.failure = "it was removed", StorageError("it was removed")
         with pytest.raises(NotAMember, match="it was removed"):  # the first component to notice the removal raises this
             await cluster.read(B, consistency=Consistency.LOCAL)
@@ -657,7 +664,8 @@ async def test_a_node_stops_answering_and_reports_why_if_its_journal_is_removed(
 async def test_a_permanently_stopped_node_stays_stopped_if_its_journal_is_removed() -> None:
     """The operator may have kept the duplicate node, and removed this node's data directory on purpose."""
     async with InProcessCluster() as cluster:
-        runtime, journal = cluster[B].runtime, cluster[B].journal
+        runtime = cluster[B].runtime
+        journal = cluster[B].journal
         runtime.membership._rejoined = True
         runtime.membership._on_outdated(A, "another process has its identity")
         journal.gone = "it was removed"

@@ -94,12 +94,14 @@ def test_the_largest_query_for_records_fits_into_one_message():
 @simulated
 async def test_names_that_have_no_repository_are_marked_as_restored_in_batches(monkeypatch):
     async with InProcessCluster((A, B, C, D), replicas=3) as cluster:
-        name, box = await created_on(cluster, A, B, C), cluster[B]
+        name = await created_on(cluster, A, B, C)
+        box = cluster[B]
         entries = {f"bob/id-{n}": Entry(Listing((A, B, C) if n % 2 else (A, C, D))) for n in range(100)}
         entries |= {f"bob/former-{n}": Entry(leads_to=name.key) for n in range(100)}
         tags = {entry_tag(key): msgspec.json.encode(entry) for key, entry in entries.items()}
         await cluster[A].service.names._writer.change("operator", lambda _: tags)
-        marks, mark = [], MemoryEpochs.mark_restored
+        marks = []
+        mark = MemoryEpochs.mark_restored
         monkeypatch.setattr(MemoryEpochs, "mark_restored", lambda own, *keys: marks.append(len(keys)) or mark(own, *keys))
         await lose_disk(box)
         await until(lambda: not box.journal.epochs.unrestored, 2, 0.05)
@@ -118,7 +120,8 @@ async def test_a_forced_restore_keeps_the_folder_of_a_repository_that_no_source_
             if isinstance(message, AcceptorRecords) and to == C and "bob/unknown" in (message.repositories or ())
             else 0.001
         )
-        kept, keep = [], Restoring._keep_copy
+        kept = []
+        keep = Restoring._keep_copy
         monkeypatch.setattr(Restoring, "_keep_copy", lambda own: kept.append(own._repository) or keep(own))
         await lose_disk(cluster[B])
         await cluster[B].runtime.membership.rejoin_from(frozenset({A}))

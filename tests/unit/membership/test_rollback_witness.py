@@ -8,7 +8,8 @@ from node.protocol.unset import UNSET
 from tests.support.in_process.runtime import A, B, C, InProcessCluster, simulated
 from tests.support.waiting import until
 
-D, E = NodeId("node-4"), NodeId("node-5")
+D = NodeId("node-4")
+E = NodeId("node-5")
 
 
 async def forget_a_vote(cluster, unaware):

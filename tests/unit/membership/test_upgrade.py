@@ -66,7 +66,8 @@ async def test_finalizing_survives_a_kill_at_any_step(victim, stage, stored, eve
     async with at_level_1() as cluster:
         await cluster.create()
         await cluster.push(A, 1)
-        store, reached = cluster[victim].journal.levels, asyncio.Event()
+        store = cluster[victim].journal.levels
+        reached = asyncio.Event()
         raise_to = store.raise_to
 
         async def stop_there(wanted):
@@ -142,7 +143,8 @@ async def test_the_api_and_the_level_metric_reflect_an_upgrade():
 
 
 def test_an_old_release_becomes_a_problem_only_after_the_upgrade_is_finalized():
-    old, new = {"node_id": "node-1", "version": "0.1.0"}, {"node_id": "node-2", "version": "0.3.0", "supported_level": 2}
+    old = {"node_id": "node-1", "version": "0.1.0"}
+    new = {"node_id": "node-2", "version": "0.3.0", "supported_level": 2}
     assert summarize([old, new, None]).severity == "note"
     assert summarize([old, new | {"level": 2, "prepared_level": 2}])[1::2] == ("problem", "upgrade node-1")
     assert summarize([{"status": "ok"}]) is None

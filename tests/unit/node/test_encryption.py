@@ -7,7 +7,8 @@ import pytest
 
 from node.common.platform.encryption import encrypted
 
-CRYPT, LVM = "CRYPT-LUKS2-5b1c-srv", "LVM-Gx1-root"
+CRYPT = "CRYPT-LUKS2-5b1c-srv"
+LVM = "LVM-Gx1-root"
 
 
 @pytest.fixture
@@ -31,7 +32,8 @@ def own(folder: Path, devices: Path) -> Path:
 
 
 def test_a_luks_volume_counts_as_encrypted_even_under_lvm(tmp_path: Path, devices: Path) -> None:
-    plain, first = device(devices / "sda1"), device(devices / "dm-0", CRYPT)
+    plain = device(devices / "sda1")
+    first = device(devices / "dm-0", CRYPT)
     device(own(tmp_path, devices), LVM, first)
     assert encrypted(tmp_path, devices) is True
     (own(tmp_path, devices) / "slaves" / "sda1").symlink_to(plain)

@@ -34,7 +34,8 @@ def test_configuration_keys_and_certificates_parse_the_same_in_every_encoding(tm
     home = Home(tmp_path)
     (node,) = init(home, nodes=1).nodes
     certificate, tls_key = certify(tmp_path)
-    host_keys, public_key = node.folder / "ssh.key", tmp_path / "id.pub"
+    host_keys = node.folder / "ssh.key"
+    public_key = tmp_path / "id.pub"
     public_key.write_text(f"{read_host_keys(host_keys)[0].public} zoë@laptop\n")
 
     def read():

@@ -39,7 +39,9 @@ async def running(data_dir: Path) -> AsyncIterator[Subject]:
 
 async def work_of_a_start(data_dir: Path, patch: pytest.MonkeyPatch) -> Counter[str]:
     """Counts the work done at startup: SQLite VM steps, and file system calls on repository or owner paths."""
-    steps, paths, connect = list[None](), list[object](), sqlite3.connect
+    steps = list[None]()
+    paths = list[object]()
+    connect = sqlite3.connect
 
     def connected(*arguments: Any, **options: Any) -> sqlite3.Connection:
         db: sqlite3.Connection = connect(*arguments, **options)
@@ -82,7 +84,8 @@ async def test_the_scrub_removes_old_locks_and_moves_unknown_folders_aside(tmp_p
     data_dir = tmp_path / "data"
     await idle(data_dir, 2)
     first, second = (data_dir / f"{name_of(number)}.git" for number in range(2))
-    old, young = first / "objects/pack/multi-pack-index.lock", second / "objects/pack/tmp_pack_x"
+    old = first / "objects/pack/multi-pack-index.lock"
+    young = second / "objects/pack/tmp_pack_x"
     old.touch()
     os.utime(old, (1, 1))
     strangers = [first.with_name("unknown.git"), first.with_name(first.name.capitalize())]

@@ -47,7 +47,8 @@ for number in range(100): log.info(str(number))
 print('{{"event": "printed"}}', file=sys.stderr)"""
     assert run(script).stderr == ""
     assert sorted(each.name for each in tmp_path.iterdir()) == ["log", "log.1"]
-    older, newer = events((tmp_path / "log.1").read_text()), events(file.read_text())
+    older = events((tmp_path / "log.1").read_text())
+    newer = events(file.read_text())
     assert 1000 < (tmp_path / "log.1").stat().st_size < 1100
     assert older + newer == [*map(str, range(int(older[0]), 100)), "printed"]
 

@@ -175,7 +175,8 @@ def test_the_command_promises_no_more_time_than_the_ca_has(tmp_path, monkeypatch
     authority.create(folder := next(tmp_path.glob("127.0.0.1*")))
     ends_at = Validity.of(issued(folder)[0]).ends_at
     capsys.readouterr()
-    code, said = main(["-C", str(folder), "renew-certificate"]), " ".join("".join(capsys.readouterr()).split())
+    code = main(["-C", str(folder), "renew-certificate"])
+    said = " ".join("".join(capsys.readouterr()).split())
     assert (code == 0) == (days > 1)
     assert (f"valid until {ends_at:%Y-%m-%d}" if code == 0 else "ca rotate --now") in said
 

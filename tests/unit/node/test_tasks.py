@@ -30,7 +30,8 @@ def _logs() -> Iterator[None]:
 
 @simulated
 async def test_a_failing_background_task_keeps_running_and_its_logging_is_rate_limited() -> None:
-    supervisor, rounds = Supervisor(LoopClock()), 0
+    supervisor = Supervisor(LoopClock())
+    rounds = 0
 
     async def work() -> None:
         nonlocal rounds
@@ -104,7 +105,8 @@ def test_every_background_task_of_a_node_survives_a_bug(what: str) -> None:
 async def _outlasts(what: str) -> None:
     async with InProcessCluster() as cluster:
         await cluster[A].crash()
-        box, rounds = cluster[A], 0
+        box = cluster[A]
+        rounds = 0
 
         def faulty(*args: Any, **kwargs: Any) -> Any:
             nonlocal rounds

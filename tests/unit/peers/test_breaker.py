@@ -145,7 +145,8 @@ def test_a_recovering_peer_gets_any_number_of_requests(why: str) -> None:
 
 
 def test_the_circuit_stays_open_twice_as_long_after_each_failed_trial_up_to_a_limit() -> None:
-    changes, now = Changes(), 0.0
+    changes = Changes()
+    now = 0.0
     for _ in range(FAILURES_MAX):
         changes.breakers.failed(B, "refused", now, now)
     pauses = []

@@ -76,10 +76,12 @@ async def test_a_majority_corrects_a_stamp_at_once_even_if_its_other_member_has_
 @simulated
 async def test_two_clocks_that_are_wrong_in_turn_do_not_form_a_majority():
     async with InProcessCluster() as cluster:
-        clock, true = clock_of(cluster[A]), cluster[A].clock
+        clock = clock_of(cluster[A])
+        true = cluster[A].clock
         cluster[C].clock.ahead_ms = 500 * DAY_MS
         await cluster[A].runtime.cluster.peers.answers_ping(C, 1)
-        cluster[C].clock.ahead_ms, cluster[B].clock.ahead_ms = 0, 500 * DAY_MS
+        cluster[C].clock.ahead_ms = 0
+        cluster[B].clock.ahead_ms = 500 * DAY_MS
         await cluster[A].runtime.cluster.peers.answers_ping(B, 1)
         assert clock.bounds().earliest_ms > true.wall_ms()
         assert (await clock.confirmed()).earliest_ms <= true.wall_ms()
@@ -125,7 +127,8 @@ async def test_a_fast_clock_does_not_empty_the_trash_while_a_node_is_down():
         await trashed(cluster)
         await undecided(cluster, 500)
         for fast, right in ((B, A), (A, B)):  # either node may be the one that empties the trash
-            cluster[fast].clock.ahead_ms, cluster[right].clock.ahead_ms = 500 * DAY_MS, 0
+            cluster[fast].clock.ahead_ms = 500 * DAY_MS
+            cluster[right].clock.ahead_ms = 0
             await cluster.settle(TRASH_ROUND_S)
             assert listing(cluster).state == "trash"
         pass_days(cluster, 8)
@@ -153,9 +156,12 @@ async def test_a_deletion_through_a_wrong_clock_stays_in_the_trash_for_the_usual
 @simulated
 async def test_a_credential_that_may_have_expired_is_neither_accepted_nor_rejected(days):
     async with InProcessCluster(access="tokens") as cluster:
-        expired, valid, lasting = await token(cluster, "a", 1), await token(cluster, "b", 30), await token(cluster, "c")
+        expired = await token(cluster, "a", 1)
+        valid = await token(cluster, "b", 30)
+        lasting = await token(cluster, "c")
         access = cluster[A].service.access
-        ticket, cookie = access.ticket(lasting, NAME.key, Right.READ), access.begin_session(OPERATOR)
+        ticket = access.ticket(lasting, NAME.key, Right.READ)
+        cookie = access.begin_session(OPERATOR)
         pass_days(cluster, 3)
         await undecided(cluster, days)
         doubtful = Ruling.UNKNOWN if days < 0 else Ruling.UNIDENTIFIED
@@ -175,7 +181,8 @@ async def test_a_credential_that_may_have_expired_is_neither_accepted_nor_reject
 async def test_no_credential_is_issued_with_a_longer_lifetime(days):
     async with InProcessCluster(access="tokens") as cluster:
         await undecided(cluster, days)
-        lasting, access = await token(cluster, "lasting", node=B), cluster[B].service.access
+        lasting = await token(cluster, "lasting", node=B)
+        access = cluster[B].service.access
         for wish in ({"days": 30}, {"minutes": 5}, {"rotate": True}):
             with pytest.raises(AccessRefused, match="cannot tell the time"):
                 await token(cluster, "lasting" if "rotate" in wish else "short", node=B, **wish)
@@ -192,7 +199,8 @@ async def test_no_credential_is_issued_with_a_longer_lifetime(days):
 @simulated
 async def test_a_session_that_a_fast_clock_has_issued_does_not_last_longer():
     async with InProcessCluster((A,), access="tokens") as cluster:
-        by, box = await token(cluster, "a"), cluster[A]
+        by = await token(cluster, "a")
+        box = cluster[A]
         for days, expected in ((0, by), (500, Credential())):
             cookie = sessions.begin(by, "gitquorum", A, (box.clock.wall_ms() + days * DAY_MS) // 1000, cluster.signers[A].sign)
             assert box.service.access.session(cookie) == expected
@@ -204,7 +212,9 @@ async def test_an_operator_can_use_a_node_whose_clocks_cannot_decide(days):
     async with InProcessCluster(access="tokens") as cluster:
         await undecided(cluster, days)
         for box in (cluster[A], cluster[B]):
-            access, now_s, sign = box.service.access, box.clock.wall_ms() // 1000, cluster.signers[box.node].sign
+            access = box.service.access
+            now_s = box.clock.wall_ms() // 1000
+            sign = cluster.signers[box.node].sign
             new, old = [
                 await access.credential(operators.secret("gitquorum", box.node, now_s - age_s, sign)) for age_s in (0, 700)
             ]
@@ -217,7 +227,8 @@ async def test_an_operator_can_use_a_node_whose_clocks_cannot_decide(days):
 @simulated
 async def test_a_long_access_age_lets_tokens_outlast_a_restart_without_peers_unless_the_clock_is_wrong(days, expected):
     async with InProcessCluster(access="tokens", access_max_age_s=86_400, **SLOW_HEARTBEATS) as cluster:
-        by, box = await token(cluster, "a", 30), cluster[B]
+        by = await token(cluster, "a", 30)
+        box = cluster[B]
         box.clock.ahead_ms = days * DAY_MS
         await cluster.settle(30)
         for node in cluster.nodes:
@@ -256,7 +267,8 @@ async def restarted_without_majority(cluster, *nodes):
 async def test_a_peer_that_starts_later_keeps_a_slow_node_from_accepting_an_expired_token():
     nodes = (A, B, C, "node-4", "node-5")
     async with InProcessCluster(nodes, access="tokens", access_max_age_s=86_400, **SLOW_HEARTBEATS) as cluster:
-        expired, valid = await token(cluster, "a", minutes=60), await token(cluster, "b", 30)
+        expired = await token(cluster, "a", minutes=60)
+        valid = await token(cluster, "b", 30)
         await restarted_without_majority(cluster, B, A)
         assert [await ruling(cluster[B], by) for by in (expired, valid)] == [Ruling.UNKNOWN, Ruling.ALLOWED]
 
@@ -273,7 +285,8 @@ async def test_a_slow_node_that_restarts_alone_does_not_reject_a_new_secret():
 @simulated
 async def test_a_machine_that_sleeps_during_a_partition_does_not_accept_an_expired_token():
     async with InProcessCluster(access="tokens", access_max_age_s=86_400, **SLOW_HEARTBEATS) as cluster:
-        expired, valid = await token(cluster, "a", minutes=60), await token(cluster, "b", 30)
+        expired = await token(cluster, "a", minutes=60)
+        valid = await token(cluster, "b", 30)
         await cluster.settle(30)
         for node in (A, C):
             await cluster[node].crash()

@@ -39,7 +39,9 @@ async def test_busy_nodes_take_turns_and_notice_a_frozen_peer_as_early_as_withou
     async with InProcessCluster() as cluster:
         await cluster.create()
         cluster.network.rule = lambda sender, to, message: random.uniform(0.001, 0.005)
-        config, random, sent = cluster.config(A), Random(0), 0
+        config = cluster.config(A)
+        random = Random(0)
+        sent = 0
         for number in range(1, 26):
             await cluster.push(B, number, number - 1, content=b"%d" % number)
             sent = sent * (number > 15) + await pings(cluster, 2 * config.heartbeat_s)

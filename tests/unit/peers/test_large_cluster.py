@@ -20,7 +20,8 @@ from tests.support.in_process.moves import Placed, node_ids
 from tests.support.in_process.runtime import MAIN, A, oid, push_to, simulated
 from tests.unit.hooks.hook_cluster import ADA, HookCluster
 
-BEAT_S, SUSPECT_S = 0.5, 1.5
+BEAT_S = 0.5
+SUSPECT_S = 1.5
 QUIET_S = IDLE_BEATS * BEAT_S + 2
 
 
@@ -62,7 +63,8 @@ async def test_only_active_voters_ping_often_and_a_dead_voter_is_detected_in_tim
         assert {(cluster.first, cluster.second), (cluster.first, cluster.leaver)} <= fast
 
         await cluster.settle(QUIET_S)
-        dead, died_at = cluster.leaver, now()
+        dead = cluster.leaver
+        died_at = now()
         others = [node for node in cluster.nodes if node != dead]
         lost = cluster.lose(lambda sender, to, _: dead in (sender, to))
         forwarder = next(node for node in others if node not in voters)
@@ -92,14 +94,16 @@ async def test_an_overloaded_node_pings_less_often_and_then_recovers(monkeypatch
     monkeypatch.setattr("node.peers.ping_limiter.BACKOFF_STEP", 1)
     async with Placed(7) as cluster:
         await cluster.rebalanced()
-        heartbeats, clock = peers_of(cluster, A).heartbeats, cluster[A].runtime.env.clock
+        heartbeats = peers_of(cluster, A).heartbeats
+        clock = cluster[A].runtime.env.clock
         watched = set(cluster.nodes) - {A, *heartbeats.neighbors}
 
         async def watched_pings():
             counts = await pings(cluster, 8, lambda: [heartbeats.watch(node) for node in watched])
             return sum(counts[A, node] for node in watched)
 
-        usual, punctual = await watched_pings(), clock.now
+        usual = await watched_pings()
+        punctual = clock.now
         began_at = now()
         clock.now = lambda: punctual() + 0.1 * (now() - began_at)  # every timer seems to fire late
         await cluster.settle(5)
@@ -122,7 +126,9 @@ async def test_an_overloaded_node_pings_less_often_and_then_recovers(monkeypatch
 
 @simulated
 async def test_concurrent_pings_are_limited_but_urgent_pings_are_sent_at_once():
-    limiter, sent_at, began_at = PingLimiter(BEAT_S), {}, now()
+    limiter = PingLimiter(BEAT_S)
+    sent_at = {}
+    began_at = now()
 
     async def ping(node, takes_s):
         async with limiter.slot(node):
@@ -155,8 +161,10 @@ async def test_a_node_verifies_a_reported_failure_and_a_neighbor_detects_a_rollb
         cluster.network.rule = lambda sender, to, message: 0.1
         heartbeats.doubt(reported)
         await cluster.settle(0.1)
-        levels, before = cluster[A].journal.levels, heartbeats.asked_at(reported)
-        original, levels.current = levels.current, replace(levels.current, supported=levels.current.supported + 1)
+        levels = cluster[A].journal.levels
+        before = heartbeats.asked_at(reported)
+        original = levels.current
+        levels.current = replace(levels.current, supported=levels.current.supported + 1)
         heartbeats.doubt(reported)
         await cluster.settle(BEAT_S + 0.2)
         assert heartbeats.asked_at(reported) > before, "a change during a heartbeat does not wait for the rotation"
@@ -186,7 +194,8 @@ async def test_a_relayed_confirmation_of_access_rights_keeps_its_age():
     async with Placed(7) as cluster:
         await cluster.rebalanced()
         voters = cluster[A].service.access.voters.nodes
-        source, (relay, last, *_) = voters[0], [node for node in cluster.nodes if node not in voters]
+        source = voters[0]
+        relay, last, *_ = [node for node in cluster.nodes if node not in voters]
         access = cluster[last].service.access
         chain = {frozenset((source, relay)), frozenset((relay, last))}
         cluster.network.rule = lambda sender, to, message: (

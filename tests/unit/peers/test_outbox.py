@@ -85,7 +85,8 @@ class Desk:
         detector = SimpleNamespace(
             end_idle=lambda: None, watch=lambda node: None, doubt=lambda node, urgent: self.doubted.append(node)
         )
-        clock, heartbeats = LoopClock(), cast(Heartbeats, detector)
+        clock = LoopClock()
+        heartbeats = cast(Heartbeats, detector)
         router = Router(clock, [TWO, THREE], self.post, None)
         self.outbox = Outbox(clock, router, SeenEpochs(epochs), self.breakers, RetryBudget(clock), heartbeats)
 
@@ -158,7 +159,8 @@ async def test_an_unreachable_peer_is_reported_in_the_next_loop_iteration() -> N
 async def test_every_message_is_handled_independently() -> None:
     """A message that fails does not affect the others in its batch (M3)."""
     here = await desk()
-    bad, good = claim("node-2", 13), claim("node-2", 14)
+    bad = claim("node-2", 13)
+    good = claim("node-2", 14)
     here.outbox.deliver(TWO, [TaggedMessage("a", bad), TaggedMessage("b", Ping()), TaggedMessage("c", good)])
     assert here.reader.requests == [(TWO, "c", good)]
     assert here.outbox.counters == {"unexpected": 1}, "questions do not come by mail"
@@ -302,7 +304,8 @@ async def test_an_old_failure_is_ignored_if_the_peer_has_answered_since() -> Non
 async def test_losing_the_broker_does_not_count_as_a_peer_failure() -> None:
     here = await desk()
     await here.asked(*(claim(round_=number) for number in range(1, 2 * FAILURES_MAX)), wait_s=1.0)
-    here.post.up, here.post.refuses = False, "no broker"
+    here.post.up = False
+    here.post.refuses = "no broker"
     await here.asked(*(claim(round_=number) for number in range(1, 2 * FAILURES_MAX)), wait_s=1.0)
     await asyncio.sleep(2)
     assert not here.breakers.open

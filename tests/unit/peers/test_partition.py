@@ -96,7 +96,8 @@ async def test_a_running_transfer_stalls_when_a_partition_begins() -> None:
 
 @simulated
 async def test_incoming_requests_are_neither_handled_nor_answered_during_a_partition() -> None:
-    gate, handled = Isolation(), []
+    gate = Isolation()
+    handled = []
 
     class Endpoint:
         async def serve(self, kind: str, body: bytes) -> DirectAnswer:
@@ -123,7 +124,8 @@ async def test_a_partition_drops_votes_in_both_directions() -> None:
     async with InProcessCluster() as cluster:
         gate = Isolation()
         await cluster.create(A)
-        runtime, replica = cluster[B].runtime, await cluster[B].replica()
+        runtime = cluster[B].runtime
+        replica = await cluster[B].replica()
         theirs = peers(runtime)
         theirs.router.transport = theirs.transport = GatedTransport(theirs.transport, gate)
         await theirs.outbox.start(runtime.messages)

@@ -35,7 +35,8 @@ def repair(cluster):
 
 async def push(cluster, node=A):
     """Pushes once, and returns the push's duration in simulated time."""
-    old, loop = await cluster.main(node), asyncio.get_running_loop()
+    old = await cluster.main(node)
+    loop = asyncio.get_running_loop()
     began = loop.time()
     outcome = await cluster.push(node, old + 1, old)
     assert outcome.kind.value == "committed", outcome
@@ -117,7 +118,8 @@ async def test_the_http_fallback_is_not_used_for_peers_on_an_older_release():
         await cluster.create(A)
         await cluster.settle(2)
         await cluster[C].crash()
-        http, cluster.fallback = cluster.fallback, None
+        http = cluster.fallback
+        cluster.fallback = None
         await cluster[C].start()
         cluster.network.without_broker(*NODES)
         await cluster.settle()

@@ -16,7 +16,8 @@ from node.protocol.model.ids import ORIGIN, NodeId, RepoId
 from tests.support.in_process.runtime import simulated
 from tests.support.values.broker import codec, keyrings
 
-ONE, TWO = NodeId("node-1"), NodeId("node-2")
+ONE = NodeId("node-1")
+TWO = NodeId("node-2")
 RINGS = keyrings(ONE, TWO)
 WAY_BACK_S = 0.1
 
@@ -52,7 +53,8 @@ class Pair(HttpPeers):
 
 @simulated
 async def test_concurrent_reads_share_requests_and_each_gets_its_own_answer() -> None:
-    pair, names = Pair(), ["first", *["same"] * 20, *range(TOGETHER_MAX + 5)]
+    pair = Pair()
+    names = ["first", *["same"] * 20, *range(TOGETHER_MAX + 5)]
     answers = await asyncio.gather(*pair.reads(names))
     assert [answer.repository for answer in answers] == [f"a/{name}" for name in names]
     assert pair.messages == [1, TOGETHER_MAX, 6]
@@ -60,7 +62,8 @@ async def test_concurrent_reads_share_requests_and_each_gets_its_own_answer() ->
 
 @simulated
 async def test_a_read_never_reuses_a_query_that_was_sent_before_the_read_began() -> None:
-    pair, reads = Pair(), []
+    pair = Pair()
+    reads = []
     for pair.version in range(300):
         reads += pair.reads(["same"])
         await asyncio.sleep(GATHER_S / 4)

@@ -13,7 +13,9 @@ from tests.simulation.scenarios.values import REPOSITORY
 from tests.support.values.machines import BASE, CREATION, RECORD, A, B, C, ballot, change
 
 ONE = change("t1")
-DONE, REPEATED, REFUSED = WriteVerdict.DONE, WriteVerdict.REPEATED, WriteVerdict.REFUSED
+DONE = WriteVerdict.DONE
+REPEATED = WriteVerdict.REPEATED
+REFUSED = WriteVerdict.REFUSED
 
 
 def promise(round_: int, node: object = A, attempt: int = 0) -> PromiseOp:
@@ -25,7 +27,8 @@ def accept(at: int, what: Change | None = ONE, attempt: int = 1, base: Position 
 
 
 def run(*ops: Op) -> tuple[AcceptorRecord, WriteVerdict]:
-    record, verdict = RECORD, DONE
+    record = RECORD
+    verdict = DONE
     for op in ops:
         record, verdict = op.on(record)
     return record, verdict
@@ -150,7 +153,8 @@ def test_invalid_records_cannot_be_constructed() -> None:
         Accepted(ballot(1), ORIGIN, ONE)
 
 
-TWO, OTHER = change("t2", ONE.position), change("t3")
+TWO = change("t2", ONE.position)
+OTHER = change("t3")
 ops = st.one_of(
     st.builds(promise, st.integers(1, 4), st.sampled_from([A, B, C])),
     st.builds(accept, st.integers(1, 4), st.sampled_from([ONE, OTHER, None]), st.integers(1, 3)),

@@ -179,7 +179,8 @@ def test_a_batch_has_the_same_effect_as_its_requests_in_sequence(many: list[tupl
     waiting = [push(f"t{n}", *each, atomic=atomic, head=head) for n, (each, atomic, head) in enumerate(many)]
     together = form(ACCESS_REPOSITORY, waiting)
     assert len(together.included) + len(together.rejected) == len(waiting)
-    one_by_one, taken = ACCESS_REPOSITORY, []
+    one_by_one = ACCESS_REPOSITORY
+    taken = []
     for n, (each, atomic, head) in enumerate(many):
         alone = form(one_by_one, [push(f"t{n}", *each, atomic=atomic, head=head)])
         if alone.change is not None:

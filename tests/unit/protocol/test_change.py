@@ -47,14 +47,16 @@ def test_any_difference_changes_the_digest(other: Change) -> None:
 )
 def test_two_histories_never_share_a_digest_after_they_diverge(txns: list[str], where: int, other: str) -> None:
     def chain(names: list[str]) -> list[Position]:
-        positions, here = [], BASE
+        positions = []
+        here = BASE
         for n, name in enumerate(names):
             here = change(f"{name}{n}", here).position
             positions.append(here)
         return positions
 
     where %= len(txns)
-    one, two = chain(txns), chain([*txns[:where], other, *txns[where + 1 :]])
+    one = chain(txns)
+    two = chain([*txns[:where], other, *txns[where + 1 :]])
     assert one[:where] == two[:where]
     assert all(ours != theirs for ours, theirs in zip(one[where:], two[where:], strict=True))
 

@@ -72,7 +72,8 @@ class TestTable:
 
     def test_every_trigger_is_used_and_every_state_is_reachable(self) -> None:
         assert {trigger for row in TRANSITIONS.values() for trigger in row} == set(Trigger)
-        reached, edge = {State.IDLE}, {State.IDLE}
+        reached = {State.IDLE}
+        edge = {State.IDLE}
         while edge:
             edge = {after for here in edge for after in TRANSITIONS[here].values()} - reached
             reached |= edge
@@ -281,7 +282,8 @@ class TestDecision:
         assert sent(harness.write()) == [("prepare", B)]
 
     def test_c15_a_request_from_a_non_voter_is_durable_before_the_prepare_is_sent(self) -> None:
-        harness, asked = owning(), submitted("t1")
+        harness = owning()
+        asked = submitted("t1")
         harness.slow = True
         assert sent(harness.feed(replace(asked, request=replace(asked.request, node=NodeId("node-4"))))) == []
         assert sent(harness.write()) == [("prepare", B), ("prepare", C)]

@@ -8,7 +8,9 @@ import pytest
 from node.protocol.model.ids import NodeId
 from node.protocol.recovery.epochs import JournalEpoch, merge_epochs, together
 
-A, B, C = NodeId("node-1"), NodeId("node-2"), NodeId("node-3")
+A = NodeId("node-1")
+B = NodeId("node-2")
+C = NodeId("node-3")
 EPOCH = JournalEpoch(2, "journal", 5, "mine", 100, writes_at_boot=97)
 
 

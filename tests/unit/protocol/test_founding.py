@@ -8,8 +8,10 @@ from node.protocol.model.ids import NodeId
 from node.protocol.recovery.epochs import MemberRecord, MemberState
 from node.protocol.recovery.founding import Found, Lost, Undecided, cluster_id, foreign, founding, merge_founders
 
-B, C = NodeId("node-2"), NodeId("node-3")
-NEW, REJOINING = MemberRecord(MemberState.NEW), MemberRecord(MemberState.REJOINING)
+B = NodeId("node-2")
+C = NodeId("node-3")
+NEW = MemberRecord(MemberState.NEW)
+REJOINING = MemberRecord(MemberState.REJOINING)
 
 
 def member(*founders: str) -> MemberRecord:
@@ -51,7 +53,8 @@ def test_an_interrupted_founding_is_finished() -> None:
 
 
 def test_founder_lists_from_earlier_releases_converge_on_one_cluster_id() -> None:
-    founder, rejoined = ("b", "c", "d"), ("a", "b", "c", "d")
+    founder = ("b", "c", "d")
+    rejoined = ("a", "b", "c", "d")
     assert not foreign(founder, rejoined)
     assert foreign(founder, ("a", "e"))
     assert cluster_id(merge_founders(founder, rejoined)) == cluster_id(rejoined) != cluster_id(("e",))

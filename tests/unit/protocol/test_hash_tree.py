@@ -23,10 +23,13 @@ def differences(mine: HashTree, theirs: HashTree) -> tuple[int, list[Difference]
     """Compares two trees as nodes do after exchanging roots. Returns the number of queries and the differences."""
     if mine.hash() == theirs.hash():
         return 0, []
-    asked, found, frontier = 0, list[Difference](), [""]
+    asked = 0
+    found = list[Difference]()
+    frontier = [""]
     while frontier:
         asked += 1
-        page, frontier = frontier[:PREFIXES_MAX], frontier[PREFIXES_MAX:]
+        page = frontier[:PREFIXES_MAX]
+        frontier = frontier[PREFIXES_MAX:]
         for prefix in page:
             deeper, certain = mine.compare(theirs.subtree(prefix))
             frontier += deeper
@@ -53,7 +56,8 @@ def test_an_incrementally_updated_tree_equals_a_rebuilt_one(steps: list[tuple[Re
 def test_a_comparison_finds_every_difference_and_nothing_else(
     one: dict[RepoId, Position], other: dict[RepoId, Position], shared: int
 ) -> None:
-    mine, theirs = tree(0), tree(0)
+    mine = tree(0)
+    theirs = tree(0)
     for number in range(shared):
         for each in (mine, theirs):
             each.put(RepoId(f"shared/r{number}"), position(1))
@@ -76,7 +80,8 @@ def test_equal_trees_need_no_query_whatever_their_size() -> None:
 def test_finding_one_difference_takes_one_query_per_tree_level() -> None:
     costs = {}
     for count in (1, 10, 100, 1_000, 5_000):
-        mine, theirs = tree(count), tree(count)
+        mine = tree(count)
+        theirs = tree(count)
         theirs.put(RepoId("o/r0"), position(2))
         costs[count], found = differences(mine, theirs)
         assert found == [Difference(RepoId("o/r0"), position(1), position(2))]
@@ -86,7 +91,8 @@ def test_finding_one_difference_takes_one_query_per_tree_level() -> None:
 
 
 def test_many_differences_need_only_one_query_per_tree_level() -> None:
-    mine, theirs = tree(5_000), tree(5_000)
+    mine = tree(5_000)
+    theirs = tree(5_000)
     for number in range(50):
         theirs.put(RepoId(f"o/r{number * 7}"), position(3))
     asked, found = differences(mine, theirs)
@@ -95,7 +101,8 @@ def test_many_differences_need_only_one_query_per_tree_level() -> None:
 
 
 def test_different_digests_at_the_same_version_are_reported_as_a_difference() -> None:
-    mine, theirs = tree(3), tree(3)
+    mine = tree(3)
+    theirs = tree(3)
     theirs.put(RepoId("o/r1"), position(1, mark=7))
     _, (found,) = differences(mine, theirs)
     assert found.mine is not None

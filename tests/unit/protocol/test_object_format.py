@@ -48,7 +48,9 @@ def test_the_id_of_the_empty_tree_is_the_same_as_in_git():
 
 @pytest.mark.parametrize(("first", "second"), [(SHA1, SHA256), (SHA256, SHA1)])
 def test_the_first_of_two_concurrent_pushes_sets_the_object_format(first, second):
-    register, winner, loser = created(), push("winner", first), push("loser", second)
+    register = created()
+    winner = push("winner", first)
+    loser = push("loser", second)
     batch = form(register, [winner, loser])
     assert (batch.included, batch.left) == ([winner], [loser])
     mixed = Change(REPO, register.position, ChangeKind.UPDATE, (winner.submitted.request, loser.submitted.request))
@@ -97,7 +99,8 @@ def test_a_snapshot_omits_the_object_format_for_sha1(object_format):
 @simulated
 async def test_a_sha256_repository_needs_cluster_level_3():
     async with at_level_1() as cluster:
-        service, advice = cluster[A].service, "needs cluster level 3"
+        service = cluster[A].service
+        advice = "needs cluster level 3"
         with pytest.raises(RecordRefused, match=advice):
             await service.names.create(NAME, by=Credential(), head=None, key=None, object_format=SHA256)
         await service.names.create(NAME, by=Credential(), head=None, key=None, object_format=SHA1)

@@ -31,8 +31,10 @@ def gathered(**by: Promise) -> Promises:
 
 
 def test_the_highest_ballot_wins_over_the_most_common_change() -> None:
-    often, once = change("often", HERE), change("once", HERE)
-    low, high = Accepted(Ballot(2, A, 1), HERE, often), Accepted(Ballot(3, B, 1), HERE, once)
+    often = change("often", HERE)
+    once = change("once", HERE)
+    low = Accepted(Ballot(2, A, 1), HERE, often)
+    high = Accepted(Ballot(3, B, 1), HERE, once)
     promises = gathered(a=promise(accepted=low), b=promise(accepted=high), c=promise(accepted=low))
     assert promises.top(HERE) == high
     assert set(promises.changes_on(HERE)) == {often, once}

@@ -36,7 +36,8 @@ no-quorum waited-too-long overloaded disk-full rights-unconfirmed no-voter super
 gc-began relabeled ref-absent ref-exists ref-moved head-moved objects-missing unrestored partly-checked added emptied reset
 home-unreachable voters-unreachable secret-unreadable disk-failed permission-denied restoring no-member"""
 
-MAIN, TOPIC = "refs/heads/main", "refs/heads/topic"
+MAIN = "refs/heads/main"
+TOPIC = "refs/heads/topic"
 
 
 def over_the_wire(outcome, **changes):

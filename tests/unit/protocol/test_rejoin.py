@@ -152,7 +152,8 @@ def test_an_unanswered_attempt_is_retried_with_a_higher_incarnation() -> None:
 def test_paginated_record_lists_are_reassembled() -> None:
     harness = Harness()
     harness.enrolled(A, C)
-    first, second = replace(HELD, repository=RepoId("a/a")), replace(HELD, repository=RepoId("b/b"))
+    first = replace(HELD, repository=RepoId("a/a"))
+    second = replace(HELD, repository=RepoId("b/b"))
     assert asked(harness.page(A, first, more=True)) == [(A, AcceptorRecords(2, "life-2", "a/a"))]
     assert harness.page(A, first, more=True)  # a duplicate page has no effect
     harness.page(A, second)
@@ -164,7 +165,8 @@ def test_paginated_record_lists_are_reassembled() -> None:
 def test_the_highest_value_of_each_field_is_restored() -> None:
     harness = Harness()
     harness.enrolled(A, C)
-    older, newer = Accepted(ballot(2), BASE, change("t1")), Accepted(ballot(3, C), BASE, change("t2"))
+    older = Accepted(ballot(2), BASE, change("t1"))
+    newer = Accepted(ballot(3, C), BASE, change("t2"))
     harness.page(A, replace(HELD, promised=ballot(9, A, 0), accepted=older))
     (restore,) = only(Restore, harness.page(C, replace(HELD, promised=ballot(3, C), accepted=newer)))
     assert (restore.promised, restore.accepted, restore.committed) == (ballot(9, A, 0), newer, BASE)
@@ -269,7 +271,8 @@ def test_a_rejoin_attempt_fails_if_a_peer_has_not_stored_the_new_incarnation() -
 def test_a_repository_is_restored_only_after_a_majority_of_its_voters_has_answered() -> None:
     """The cluster has five members, but the repository was created when it had three."""
     harness = Harness(FIVE)
-    four, five = NodeId("node-4"), NodeId("node-5")
+    four = NodeId("node-4")
+    five = NodeId("node-5")
     harness.enrolled(A, four, five)
     harness.page(A, HELD)
     harness.page(four)

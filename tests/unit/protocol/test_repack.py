@@ -51,14 +51,18 @@ def test_a_repack_is_bounded_in_number_and_size() -> None:
 
 
 def test_repacking_stays_efficient_over_ten_thousand_pushes() -> None:
-    chance, pushed, written = Random(1), 0, 0
+    chance = Random(1)
+    pushed = 0
+    written = 0
     held: list[PackRef] = []
     for number in range(10_000):
         size = chance.choice((2000, 2000, 2000, 5000, 300_000))
-        held, pushed = [*held, *packs(size, first=2 * number)], pushed + size
+        held = [*held, *packs(size, first=2 * number)]
+        pushed = pushed + size
         if len(held) >= 32 and (some := chosen(held, replace(USUAL, packs=32), quiet=False)):
             joined = sum(map(size_of, some))
-            held, written = [*set(held) - set(some), *packs(joined, first=2 * number + 1)], written + joined
+            held = [*set(held) - set(some), *packs(joined, first=2 * number + 1)]
+            written = written + joined
     assert len(held) - len(chosen(held, USUAL, quiet=True)) <= 20
     assert written < 8 * pushed
 

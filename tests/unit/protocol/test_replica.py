@@ -35,7 +35,8 @@ class FakeMachine:
 class Harness:
     def __init__(self) -> None:
         self.received: list[tuple[str, str]] = []
-        self.voter, self.coordinator = FakeMachine("voter", self.received), FakeMachine("coordinator", self.received)
+        self.voter = FakeMachine("voter", self.received)
+        self.coordinator = FakeMachine("coordinator", self.received)
         self.replica = Replica(self.voter, self.coordinator, ACCESS_REPOSITORY)
         self.feed(Tick())
 
@@ -62,7 +63,8 @@ def test_each_event_is_routed_to_the_correct_state_machine(event: Event, who: li
 
 
 def test_the_voter_and_the_coordinator_receive_a_commit_before_the_write_result() -> None:
-    harness, one = Harness(), change("t1")
+    harness = Harness()
+    one = change("t1")
     harness.voter.effects_for[Committed] = [Note("first")]
     effects = harness.feed(Written(CommitOp(REPOSITORY, one), WriteVerdict.DONE, AcceptorRecord()))
     assert harness.received == [(half, event) for event in ("Committed", "Written") for half in ("voter", "coordinator")]
@@ -71,7 +73,8 @@ def test_the_voter_and_the_coordinator_receive_a_commit_before_the_write_result(
 
 
 def test_j1_a_decided_change_is_applied_as_soon_as_its_journal_write_is_queued() -> None:
-    harness, one = Harness(), change("t1")
+    harness = Harness()
+    one = change("t1")
     harness.voter.effects_for[Requested] = [Decided(one, None)]
     harness.coordinator.effects_for[Committed] = [Note("stands on it")]
     effects = harness.feed(REQUEST)
@@ -81,7 +84,8 @@ def test_j1_a_decided_change_is_applied_as_soon_as_its_journal_write_is_queued()
 
 
 def test_j1_a_change_that_is_both_decided_and_learned_takes_effect_once() -> None:
-    harness, one = Harness(), change("t1")
+    harness = Harness()
+    one = change("t1")
     harness.feed(Decided(one, None))
     assert harness.feed(Written(CommitOp(REPOSITORY, one), WriteVerdict.DONE, AcceptorRecord())) == []
     assert harness.feed(Decided(one, None)) == []

@@ -23,7 +23,9 @@ def name(number: int) -> RefName:
 @pytest.mark.slow
 @pytest.mark.parametrize("names", [50, 3 * SMALL_MAX // 2, 6 * SMALL_MAX])
 def test_a_table_equals_a_dictionary_after_random_updates(names: int) -> None:
-    chance, table, plain = random.Random(names), RefTable(), dict[RefName, Ref]()
+    chance = random.Random(names)
+    table = RefTable()
+    plain = dict[RefName, Ref]()
     values = [None, Ref(oid("a")), Ref(oid("b"), oid("c"))]
     kept = [(table, {})]
     for step in range(1, int(os.environ.get("UPDATES", "20000")) // 4 + 1):
@@ -43,8 +45,10 @@ def test_a_table_equals_a_dictionary_after_random_updates(names: int) -> None:
 
 
 def test_the_checksum_covers_the_name_the_value_and_the_peeled_value() -> None:
-    a, b = oid("a"), oid("b")
-    one, two = name(1), name(2)
+    a = oid("a")
+    b = oid("b")
+    one = name(1)
+    two = name(2)
     tables = [{}, {one: Ref(a)}, {two: Ref(a)}, {one: Ref(b)}, {one: Ref(a, b)}, {one: Ref(a), two: Ref(b)}]
     assert len({RefTable(table).sum for table in (*tables, {one: Ref(b), two: Ref(a)})}) == 7
 

@@ -7,7 +7,9 @@ import pytest
 from node.protocol.model.quorum import majority
 from node.protocol.model.times import END_MS, Now, now_of
 
-TRUE, SLOW, FAST = 5000, 1000, 9000
+TRUE = 5000
+SLOW = 1000
+FAST = 9000
 
 
 def bounds(own, others, members):

@@ -39,7 +39,8 @@ class TestTable:
 
     def test_every_trigger_is_used_and_every_phase_is_reachable(self) -> None:
         assert {trigger for row in TRANSITIONS.values() for trigger in row} == set(VoterTrigger)
-        reached, edge = {Phase.ARRIVED}, {Phase.ARRIVED}
+        reached = {Phase.ARRIVED}
+        edge = {Phase.ARRIVED}
         while edge:
             edge = {after for phase in edge for after in TRANSITIONS[phase].values()} - reached
             reached |= edge

@@ -208,7 +208,8 @@ async def test_catch_up_switches_to_another_peer_if_the_first_does_not_respond()
         cluster.network.rule = rule
         await cluster[C].start()
         await cluster.settle(1)
-        frozen, cut = {A}, False
+        frozen = {A}
+        cut = False
         replica = await cluster[C].replica()
         assert replica.applied == 1
         replica.catch_up(4, (A,))
@@ -222,7 +223,8 @@ async def test_applied_changes_are_synced_during_a_long_catch_up() -> None:
         await leave_behind(cluster, 20)
         await cluster[C].start()
         store = cluster[C].store
-        apply, sync = store.apply, store.sync
+        apply = store.apply
+        sync = store.sync
         synced: list[int] = []
 
         async def slow(changes: Sequence[Change], after: Register, packs: Sequence[InlinePack]) -> None:
@@ -234,7 +236,8 @@ async def test_applied_changes_are_synced_during_a_long_catch_up() -> None:
             await sync(name)
 
         store.apply, store.sync = slow, count  # type: ignore[method-assign]
-        monkey, applying.RUN_MAX = applying.RUN_MAX, 1
+        monkey = applying.RUN_MAX
+        applying.RUN_MAX = 1
         try:
             await cluster.settle(30)
         finally:

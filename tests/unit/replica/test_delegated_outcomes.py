@@ -24,7 +24,8 @@ async def delegated_and_lost(cluster):
     await cluster.create()
     await cluster.push(A, 1)
     await cluster.settle(1)
-    held, sender = [], await cluster[B].replica()
+    held = []
+    sender = await cluster[B].replica()
     cluster.network.rule = lambda _, to, message: held.append(message) or 60 if isinstance(message, Delegate) else HOP_S
     first = asyncio.create_task(cluster.push(A, 2, 1))
     await until(lambda: sender.in_doubt, 1, 0.001)
@@ -47,14 +48,16 @@ async def deliver(cluster, delegation):
 @simulated
 async def test_a_delegated_push_reported_as_aborted_cannot_commit_later(node, busy):
     async def client(number):
-        ref, tip = RefName(f"refs/heads/b{number}"), 0
+        ref = RefName(f"refs/heads/b{number}")
+        tip = 0
         while not asking.done():
             assert (await cluster.push(A, tip + 1, tip, ref=ref)).kind is COMMITTED
             tip += 1
 
     async with InProcessCluster() as cluster:
         told, delegation = await delegated_and_lost(cluster)
-        began_at, asking = cluster[A].clock.now(), asyncio.create_task(ask(cluster, node, told))
+        began_at = cluster[A].clock.now()
+        asking = asyncio.create_task(ask(cluster, node, told))
         await asyncio.gather(asking, *map(client, range(3 * busy)))
         assert asking.result().outcome is ABORTED
         assert cluster[A].clock.now() - began_at < 2
@@ -95,7 +98,8 @@ async def test_a_lookup_reports_unknown_if_it_cannot_settle_the_push(monkeypatch
 
     async with InProcessCluster() as cluster:
         told, _ = await delegated_and_lost(cluster)
-        settling, replica = cluster[C].service.outcomes._settling, await cluster[C].replica()
+        settling = cluster[C].service.outcomes._settling
+        replica = await cluster[C].replica()
         assert (await settling.fate(replica, told.txn, told.base.version, may_settle=False)).kind is UNKNOWN
         assert not cluster.network.sent[C, "Claim"]
         await cluster.push(A, 3, 2)

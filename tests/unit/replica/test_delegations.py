@@ -70,11 +70,14 @@ async def test_a_delegated_push_commits_exactly_once_if_the_owner_fails(fault, s
         await cluster.create()
         await cluster.push(A, 1)
         await cluster.settle(1)
-        owner, sender = await cluster[A].replica(), await cluster[B].replica()
+        owner = await cluster[A].replica()
+        sender = await cluster[B].replica()
         cluster.network.rule = lambda *_: HOP_S
         first = asyncio.create_task(cluster.push(A, 2, 1))
         await until(lambda: sender.in_doubt, 1, 0.001)
-        txn, began_at, failed = cluster[B].next_txn, cluster[B].clock.now(), asyncio.Event()
+        txn = cluster[B].next_txn
+        began_at = cluster[B].clock.now()
+        failed = asyncio.Event()
 
         def rule(source, to, message):
             """Delays the owner's traffic by three seconds, starting when the owner proposes the delegated push."""

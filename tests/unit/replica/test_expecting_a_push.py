@@ -15,7 +15,9 @@ async def test_c13_a_node_that_owes_a_vote_does_not_claim_early(monkeypatch: pyt
         assert (await cluster.push(A, 1, content=b"first")).kind is OutcomeKind.COMMITTED
         await cluster.settle(3)
         replica = await insides.replicas(cluster[B].runtime).get(NAME.key)
-        request, last_round, allowed = replica.request, replica.coordinator.last_round, list[bool]()
+        request = replica.request
+        last_round = replica.coordinator.last_round
+        allowed = list[bool]()
 
         def announce_during_the_vote(sender: NodeId, number: str, message: TransportRequest, obstacle: str = "") -> None:
             request(sender, number, message, obstacle)

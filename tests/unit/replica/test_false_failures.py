@@ -30,7 +30,8 @@ async def test_the_abort_of_a_first_attempt_is_not_reported_for_a_push_whose_sec
     async with InProcessCluster() as cluster:
         await cluster.create(A)
         await cluster.settle(1)
-        a, b = await cluster[A].replica(), await cluster[B].replica()
+        a = await cluster[A].replica()
+        b = await cluster[B].replica()
         lose(cluster, lambda sender, _, message: sender == A and isinstance(message, Prepare | Abort))
         pushing = asyncio.create_task(forwarded_push(cluster))
         await until(lambda: a.in_doubt, 1, 0.001)
@@ -64,7 +65,10 @@ async def test_a_push_that_is_checked_again_is_neither_reported_as_rejected_nor_
 
     async with InProcessCluster() as cluster:
         await cluster.create(A)
-        replica, recorder, attempts, seen = await cluster[A].replica(), cluster[A].runtime.activity.transactions, [], []
+        replica = await cluster[A].replica()
+        recorder = cluster[A].runtime.activity.transactions
+        attempts = []
+        seen = []
         submit = replica.submit
         monkeypatch.setattr(replica, "submit", rejecting_once)
         outcome = await forwarded_push(cluster)
@@ -82,7 +86,8 @@ async def test_renames_and_sweeps_share_one_limit_on_submissions_and_time_and_on
 
     async with InProcessCluster() as cluster:
         await cluster.create(A)
-        attempts, began_at = [], cluster[A].clock.now()
+        attempts = []
+        began_at = cluster[A].clock.now()
         monkeypatch.setattr(await cluster[A].replica(), "submit", rejecting)
         outcome = await (forwarded_push(cluster) if forwarded else cluster.push(A, 1))
         assert (outcome.code, len(attempts)) == (Reason.GC_BEGAN, SUBMISSIONS_MAX)

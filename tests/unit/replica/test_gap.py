@@ -170,7 +170,8 @@ async def test_a_reloaded_replica_rewrites_its_files_after_a_failed_sync() -> No
     async with cluster_with_repository(settle_s=3, **FAST) as cluster:
         box = cluster[B]
         calls: list[str] = []
-        lay, sync = box.store.write_objects, box.store.sync
+        lay = box.store.write_objects
+        sync = box.store.sync
 
         async def laid(register: Register, needs: Needs, packs: Sequence[InlinePack]) -> None:
             calls.extend(f"write {register.packs[pack.name].version} anew" for pack in needs.packs)
@@ -244,7 +245,8 @@ async def test_a_change_committed_during_a_repair_is_not_assumed_to_be_applied()
     async with cluster_with_repository(**FAST) as cluster:
         assert (await cluster.push(A, 1, content=b"first")).kind is COMMITTED
         await cluster.settle(3)
-        box, go = cluster[B], asyncio.Event()
+        box = cluster[B]
+        go = asyncio.Event()
         replica = await box.replica()
         cluster.network.down.add(B)
         assert (await cluster.push(A, 2, 1, content=b"second")).kind is COMMITTED
@@ -302,7 +304,8 @@ async def test_a_repair_rewrites_its_files_if_a_full_disk_caused_a_failed_fsync(
         await cluster.settle(3)
         box = cluster[B]
         calls: list[str] = []
-        write_refs, sync = box.store.write_refs, box.store.sync
+        write_refs = box.store.write_refs
+        sync = box.store.sync
 
         async def written(register: Register) -> None:
             calls.append("write")

@@ -64,7 +64,8 @@ async def test_only_voters_receive_objects_and_take_part_in_anti_entropy():
 @simulated
 async def test_a_repository_keeps_its_history_when_it_moves_to_another_node_and_back(monkeypatch):
     async with Placed(replaced_packs_keep_s=1) as cluster:
-        first, leaver = cluster.first, cluster[cluster.leaver]
+        first = cluster.first
+        leaver = cluster[cluster.leaver]
         await upload(cluster, first, LOGO)
         await cluster.begin_move()
         await cluster.moved()
@@ -83,7 +84,8 @@ async def test_a_repository_keeps_its_history_when_it_moves_to_another_node_and_
         assert await cluster.main(leaver.node) == 2
         assert not any(box.runtime.activity.alarms for box in cluster.boxes.values())
 
-        repaired, repair = [], leaver.journal.integrity.repair_history
+        repaired = []
+        repair = leaver.journal.integrity.repair_history
         leaver.journal.integrity.repair_history = lambda entry: repaired.append(entry) or repair(entry)
         leaver.journal.damaged[NAME.key, DamagedPart.HISTORY, 2] = JournalDamaged(NAME.key, DamagedPart.HISTORY, "rot", 2)
         await cluster.wait_for(lambda: repaired)
@@ -135,13 +137,15 @@ async def test_an_old_copy_is_kept_until_every_voter_has_a_complete_copy():
 @simulated
 async def test_a_former_voter_does_not_act_as_a_voter_while_it_receives_a_new_copy():
     async with Placed() as cluster:
-        old, leaver = cluster.voters(), cluster[cluster.leaver]
+        old = cluster.voters()
+        leaver = cluster[cluster.leaver]
 
         async def claim():
             await leaver.crash()
             await leaver.start()
             await cluster.settle(1)
-            replies, outbox = [], leaver.runtime.cluster.peers.outbox
+            replies = []
+            outbox = leaver.runtime.cluster.peers.outbox
             outbox.reply, reply = lambda to, number, message: replies.append(message), outbox.reply
             (await leaver.replica()).request(cluster.second, "1", Claim(NAME.key, old.digest, Ballot(99, cluster.second, 0), 1))
             outbox.reply = reply
@@ -174,7 +178,8 @@ async def test_a_read_that_waits_for_a_handover_asks_the_new_voters():
             cluster[node].runtime.cluster.peers.heartbeats.subscribe(lambda peer: UNSET)
         await hand_over(cluster)
         assert (await cluster.push(cluster.first, 2, 1)).kind is OutcomeKind.COMMITTED
-        replica, read = await cluster[cluster.second].replica(), asyncio.create_task(cluster.main(cluster.second))
+        replica = await cluster[cluster.second].replica()
+        read = asyncio.create_task(cluster.main(cluster.second))
         await asyncio.sleep(0.03)
         commits = [message for *_, message in cluster.network.log if about(message, Commit)]
         assert replica.in_doubt
@@ -213,7 +218,8 @@ async def test_a_replaced_voter_learns_of_the_handover_while_the_other_old_voter
 @simulated
 async def test_a_wiped_former_voter_postpones_its_restore_while_most_new_voters_are_behind():
     async with Placed() as cluster:
-        behind, box = (cluster.second, cluster.spare), cluster[cluster.leaver]
+        behind = (cluster.second, cluster.spare)
+        box = cluster[cluster.leaver]
         version = (await box.replica()).register.position.version
 
         def hidden(_, to, message):
@@ -231,7 +237,8 @@ async def test_a_wiped_former_voter_postpones_its_restore_while_most_new_voters_
 @simulated
 async def test_writes_at_a_replaced_voter_are_forwarded_once():
     async with Placed() as cluster:
-        leaver, outcomes = cluster.leaver, []
+        leaver = cluster.leaver
+        outcomes = []
         moving = asyncio.create_task(hand_over(cluster))
         while not moving.done() or len(outcomes) < 3:
             tip = len(outcomes) + 1

@@ -13,7 +13,9 @@ from node.replica.host import ReplicaHost
 from tests.support.in_process.insides import rows, unanswered
 from tests.support.in_process.runtime import NAME, A, B, C, cluster_with_repository, simulated
 
-COMMITTED, ABORTED, UNKNOWN = OutcomeKind.COMMITTED, OutcomeKind.ABORTED, OutcomeKind.UNKNOWN
+COMMITTED = OutcomeKind.COMMITTED
+ABORTED = OutcomeKind.ABORTED
+UNKNOWN = OutcomeKind.UNKNOWN
 
 
 def breaks(replica: ReplicaHost, machine: str, *events: type) -> None:

@@ -93,7 +93,8 @@ async def test_j2_f1_a_full_disk_delays_both_the_commit_and_its_ref_updates() ->
         assert await cluster.main(C, Consistency.LOCAL) == 0, "reads get what git can serve"
         await fetched(cluster, C, Consistency.LOCAL)
         assert (await cluster.push(A, 2, 1, content=b"second")).confirmed == 2
-        cluster.network.rule, cluster[C].journal.failure = lambda sender, to, message: 0.001, None
+        cluster.network.rule = lambda sender, to, message: 0.001
+        cluster[C].journal.failure = None
         await cluster.settle(10)
         assert (written(cluster, C), on_disk(cluster, C)) == (3, oid(2))
 
@@ -101,7 +102,8 @@ async def test_j2_f1_a_full_disk_delays_both_the_commit_and_its_ref_updates() ->
 @simulated
 async def test_j2_a_replica_stops_voting_if_a_commit_fails_with_a_storage_error() -> None:
     async with cluster_with_repository(settle_s=3) as cluster:
-        journal, write = cluster[C].journal, cluster[C].journal._write
+        journal = cluster[C].journal
+        write = cluster[C].journal._write
 
         def failing(op: object, *args: Any) -> Any:
             if isinstance(op, CommitOp):
@@ -158,7 +160,9 @@ async def test_f2_a_fetch_is_refused_if_the_repository_files_cannot_be_written()
 async def test_f1_f2_git_can_check_a_push_before_earlier_ref_updates_reach_the_disk() -> None:
     async with cluster_with_repository(settle_s=3) as cluster:
         await cluster.push(A, 1, content=b"first")
-        store, receive, seen = cluster[A].store, cluster[A].store.receive, []
+        store = cluster[A].store
+        receive = cluster[A].store.receive
+        seen = []
 
         async def watched(*args: Any, **kwargs: Any) -> Any:
             quarantine = await receive(*args, **kwargs)
@@ -185,7 +189,9 @@ async def test_f1_objects_of_a_change_in_doubt_are_not_written_out() -> None:
 @simulated
 async def test_f3_the_journal_keeps_packs_until_the_repository_is_synced() -> None:
     async with cluster_with_repository(settle_s=3) as cluster:
-        store, apply, runs = cluster[B].store, cluster[B].store.apply, []
+        store = cluster[B].store
+        apply = cluster[B].store.apply
+        runs = []
 
         async def counted(changes: Any, *args: Any) -> None:
             runs.append(len(changes))
@@ -215,7 +221,8 @@ async def test_a_node_updates_its_repositories_on_disk_before_it_stops() -> None
 async def test_a_push_is_rejected_if_its_repository_is_recreated_during_the_upload() -> None:
     async with cluster_with_repository(settle_s=3) as cluster:
         await cluster.push(A, 1, content=b"first")
-        store, receive = cluster[A].store, cluster[A].store.receive
+        store = cluster[A].store
+        receive = cluster[A].store.receive
 
         async def slow(*args: Any, **kwargs: Any) -> AsyncIterator[Any]:
             quarantine = await receive(*args, **kwargs)

@@ -228,7 +228,8 @@ async def test_no_read_is_ever_older_than_an_acknowledged_push(seed: int) -> Non
 
         async def write() -> None:
             nonlocal acknowledged
-            now, number = 0, 0
+            now = 0
+            number = 0
             while number < 40:
                 node = chance.choice((A, B, C))
                 number += 1

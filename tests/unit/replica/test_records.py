@@ -11,7 +11,9 @@ from tests.support.in_process.outcomes import record_of, vanish
 from tests.support.in_process.runtime import NAME, A, B, C, InProcessCluster, cluster_with_repository, simulated
 from tests.support.waiting import until
 
-COMMITTED, ABORTED, UNKNOWN = OutcomeKind.COMMITTED, OutcomeKind.ABORTED, OutcomeKind.UNKNOWN
+COMMITTED = OutcomeKind.COMMITTED
+ABORTED = OutcomeKind.ABORTED
+UNKNOWN = OutcomeKind.UNKNOWN
 MAIN_OTHER = RefName("refs/heads/other")
 QUICK = 0.001
 

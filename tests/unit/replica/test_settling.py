@@ -187,7 +187,8 @@ async def test_many_concurrent_lookups_cause_few_proposals() -> None:
 @simulated
 async def test_reported_outcomes_stay_consistent_under_random_faults(nodes: int) -> None:
     """Messages are lost or late while pushes compete, coordinators crash or lose their disks, and all nodes are queried."""
-    chance, seen = random.Random(nodes), Counter[str]()
+    chance = random.Random(nodes)
+    seen = Counter[str]()
     for _ in range(12):
         async with InProcessCluster(tuple(NodeId(f"node-{number + 1}") for number in range(nodes))) as cluster:
             await _random_faults(cluster, chance, seen)
@@ -225,7 +226,8 @@ async def _random_faults(cluster: InProcessCluster, chance: random.Random, seen:
 
     unknown: dict[RefName, Outcome] = {}
     answers: list[tuple[RefName, OutcomeKind | None]] = []
-    calm, victim = False, chance.choice(cluster.nodes)
+    calm = False
+    victim = chance.choice(cluster.nodes)
     await cluster.create(victim)
     await cluster.settle(1)
     cluster.network.rule = rule

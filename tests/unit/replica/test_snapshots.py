@@ -292,7 +292,8 @@ async def test_skipped_history_is_backfilled_even_after_a_second_snapshot(monkey
 
 @simulated
 async def test_a_snapshot_with_a_wrong_ref_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:
-    plain, lies = PeerHistory.snapshot, []
+    plain = PeerHistory.snapshot
+    lies = []
 
     async def lying(self: PeerHistory, sender: NodeId, question: SnapshotWanted) -> SnapshotPage:
         page = await plain(self, sender, question)
@@ -314,7 +315,8 @@ async def test_a_snapshot_keeps_its_packs_when_the_fsync_fails(monkeypatch: pyte
     """The snapshot may have reached the journal despite the error, so its packs may be needed after a restart."""
     async with InProcessCluster() as cluster:
         await away(cluster, 3 * FAR)
-        journal, discarded = cluster[C].journal, list[object]()
+        journal = cluster[C].journal
+        discarded = list[object]()
         plain = journal.write
 
         def write(op: Op, **others: Any) -> Any:

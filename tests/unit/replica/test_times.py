@@ -58,7 +58,9 @@ async def test_a_slow_link_is_identified_for_each_of_twenty_pushes() -> None:
 async def test_the_phase_durations_add_up_to_the_total() -> None:
     async with InProcessCluster() as cluster:
         await ready(cluster)
-        cluster[A].journal.write_s, cluster[B].journal.write_s, cluster[C].journal.write_s = 0.003, 0.005, 0.025
+        cluster[A].journal.write_s = 0.003
+        cluster[B].journal.write_s = 0.005
+        cluster[C].journal.write_s = 0.025
         began_at = cluster[A].clock.now()
         outcome = await cluster.push(A, 1, content=b"x")
         assert cluster[A].clock.now() - began_at == pytest.approx(0.027)
@@ -79,7 +81,8 @@ async def test_the_phase_durations_add_up_to_the_total() -> None:
 async def test_the_delay_is_attributed_to_the_voter_that_completed_the_quorum() -> None:
     async with InProcessCluster() as cluster:
         await ready(cluster)
-        cluster[B].journal.write_s, cluster[C].journal.write_s = 0.4, 0.9
+        cluster[B].journal.write_s = 0.4
+        cluster[C].journal.write_s = 0.9
         outcome = await cluster.push(A, 1, content=b"x")
         await cluster.settle(2)
         body = await shown(cluster, outcome)

@@ -94,7 +94,8 @@ async def test_a_node_does_not_use_stale_rights_after_being_frozen() -> None:
 
 def slow_down_reads(cluster: InProcessCluster, node: Any, monkeypatch: pytest.MonkeyPatch, *delays_s: float) -> list[float]:
     """Delays the node's next queries after the majority has answered. Returns the delays that have not been used yet."""
-    reader, left = cluster[node].service.access._reader, list(delays_s)
+    reader = cluster[node].service.access._reader
+    left = list(delays_s)
     read = reader.linearizable
 
     async def slow(replica: Any) -> Any:
@@ -135,7 +136,8 @@ async def test_a_confirmation_that_took_longer_than_the_maximum_age_grants_nothi
 async def test_clients_that_queue_behind_a_failing_query_do_not_wait_twice() -> None:
     async with closed() as cluster:
         await edit(cluster, ADA)
-        clock, lost = cluster[C].clock, []
+        clock = cluster[C].clock
+        lost = []
         cluster.network.rule = lambda sender, to, message: lost.append(message)
         first = asyncio.create_task(answer(cluster, C, "eve-read"))
         await asyncio.sleep(0.2)
@@ -153,10 +155,12 @@ async def test_names_and_rights_are_written_and_confirmed_on_slow_disks() -> Non
         await edit(cluster, ADA)
         for box in cluster.boxes.values():
             box.journal.write_s = write_s
-        ada, began_at = Credential.of("ada-all"), cluster[A].clock.now()
+        ada = Credential.of("ada-all")
+        began_at = cluster[A].clock.now()
 
         async def work(node: Any) -> None:
-            service, name = cluster[node].service, RepositoryName("ada", node)
+            service = cluster[node].service
+            name = RepositoryName("ada", node)
             assert await answer(cluster, node, "eve-read") is Ruling.UNIDENTIFIED
             assert (await service.names.create(name, by=ada, head=None, key=None)).kind is OutcomeKind.COMMITTED
             await edit(cluster, {f"user-{node}": user(node)}, node, ada)
@@ -274,7 +278,8 @@ async def test_the_access_log_shows_each_record_before_and_after_a_change() -> N
         assert (await cluster[C].service.access_log.page(0, 10, Consistency.LINEARIZABLE)).changes == ()
         await edit(cluster, {"bob": {"kind": "user"}})
         await edit(cluster, {"bob": {"admin": True}}, B, Credential(operator=B))
-        pages, since = [], 0
+        pages = []
+        since = 0
         while since is not None:
             page = await cluster[C].service.access_log.page(since, 1, Consistency.LINEARIZABLE)
             pages.append(page.changes)
@@ -382,7 +387,8 @@ async def test_a_repository_created_during_a_deletion_inherits_no_grants() -> No
     async with closed() as cluster:
         await edit(cluster, {"ada": user("ada"), "eve": user("eve")})
         for number, (node, delay_s, tidy) in enumerate(races):
-            web, cluster.network.rule = f"ada/web-{number}", lambda sender, to, message: 0.001
+            web = f"ada/web-{number}"
+            cluster.network.rule = lambda sender, to, message: 0.001
             await make(cluster, web, "ada-all")
             await edit(cluster, {web: {"grants": {"eve": "admin"}}}, by=Credential.of("ada-all"))
             await asyncio.sleep(3)
@@ -409,7 +415,8 @@ async def test_a_queued_push_is_subject_to_newly_added_rules() -> None:
         await make(cluster, str(NAME), "alice-all")
         await edit(cluster, {NAME.key: {"grants": {"bob": "write"}}})
         cluster.network.rule = lambda sender, to, message: 0.3 if A in (sender, to) else 0.001
-        service, bob = cluster[A].service, Credential.of("bob-all")
+        service = cluster[A].service
+        bob = Credential.of("bob-all")
         pushes = [
             asyncio.create_task(push_to(service, NAME, [Command(f"{MAIN}{n}", oid(0), oid(1))], pack(b"%d" % n), by=bob))
             for n in range(3)
@@ -519,7 +526,8 @@ async def test_a_deletion_commits_even_if_the_access_record_cannot_be_removed() 
 async def test_a_restricted_token_can_only_revoke_itself() -> None:
     async with closed() as cluster:
         await edit(cluster, ADA)
-        weak, itself = Credential.of("ada-read"), {"read": None, "read~": None}
+        weak = Credential.of("ada-read")
+        itself = {"read": None, "read~": None}
         for more in (
             {"ada": {"tokens": None}},
             {"ada": {"tokens": {**itself, "all": None}}},

@@ -11,7 +11,8 @@ from node.protocol.model.ids import RepoId
 from tests.support.fakes.fakes import LoopClock
 from tests.support.in_process.runtime import simulated
 
-ONE, TWO = RepoId("alice/one"), RepoId("alice/two")
+ONE = RepoId("alice/one")
+TWO = RepoId("alice/two")
 
 
 def limiter(at_once: int = 4, each: int = 2, waiting: int = 6, wait_s: float = 5.0) -> ConcurrencyLimiter:
@@ -26,7 +27,8 @@ async def work(through: ConcurrencyLimiter, key: RepoId, takes_s: float, done: l
 
 @simulated
 async def test_requests_beyond_the_slot_and_queue_limits_are_refused_immediately() -> None:
-    through, done = limiter(), list[str]()
+    through = limiter()
+    done = list[str]()
     tasks = [asyncio.create_task(work(through, ONE, 1.0, done)) for _ in range(10)]
     await asyncio.sleep(0.01)
     refused = [task.exception() for task in tasks if task.done()]
@@ -40,7 +42,8 @@ async def test_requests_beyond_the_slot_and_queue_limits_are_refused_immediately
 
 @simulated
 async def test_a_burst_of_requests_for_one_repository_leaves_slots_for_other_repositories() -> None:
-    through, done = limiter(), list[str]()
+    through = limiter()
+    done = list[str]()
     storm = [asyncio.create_task(work(through, ONE, 1.0, done, "storm")) for _ in range(50)]
     await asyncio.sleep(0.01)
     began_at = LoopClock().now()
@@ -52,7 +55,8 @@ async def test_a_burst_of_requests_for_one_repository_leaves_slots_for_other_rep
 
 @simulated
 async def test_slots_are_granted_in_order_but_skip_repositories_at_their_limit() -> None:
-    through, done = limiter(at_once=2, each=1), list[str]()
+    through = limiter(at_once=2, each=1)
+    done = list[str]()
     works = [(ONE, "1a"), (ONE, "1b"), (TWO, "2a"), (ONE, "1c"), (TWO, "2b")]
     tasks = []
     for key, name in works:
@@ -64,7 +68,8 @@ async def test_slots_are_granted_in_order_but_skip_repositories_at_their_limit()
 
 @simulated
 async def test_requests_that_time_out_or_are_cancelled_take_no_slot() -> None:
-    through, done = limiter(at_once=1, each=1, wait_s=2.0), list[str]()
+    through = limiter(at_once=1, each=1, wait_s=2.0)
+    done = list[str]()
     first = asyncio.create_task(work(through, ONE, 3.0, done))
     await asyncio.sleep(0.01)
     patient, gone = (asyncio.create_task(work(through, ONE, 1.0, done)) for _ in range(2))
@@ -82,7 +87,8 @@ async def test_requests_that_time_out_or_are_cancelled_take_no_slot() -> None:
 @simulated
 async def test_a_slot_granted_at_the_moment_of_a_timeout_is_not_lost() -> None:
     for offset in (-0.001, 0.0, 0.001):
-        through, done = limiter(at_once=1, each=1, wait_s=1.0), list[str]()
+        through = limiter(at_once=1, each=1, wait_s=1.0)
+        done = list[str]()
         first = asyncio.create_task(work(through, ONE, 1.0 + offset, done))
         await asyncio.sleep(0)
         await asyncio.gather(*(work(through, ONE, 0.01, done) for _ in range(3)), return_exceptions=True)
@@ -142,7 +148,8 @@ async def test_a_single_client_gets_every_slot() -> None:
 
 @simulated
 async def test_one_client_can_fill_only_half_of_the_queue() -> None:
-    through, done = limiter(at_once=1, each=1, waiting=16), list[str]()
+    through = limiter(at_once=1, each=1, waiting=16)
+    done = list[str]()
 
     async def ask(key: RepoId, client: str) -> None:
         async with through.turn(key, client):
@@ -165,7 +172,8 @@ async def test_one_client_can_fill_only_half_of_the_queue() -> None:
 
 @simulated
 async def test_a_request_waits_while_the_queue_advances_but_not_beyond_the_limit() -> None:
-    through, done = limiter(at_once=1, each=1, waiting=100), list[str]()
+    through = limiter(at_once=1, each=1, waiting=100)
+    done = list[str]()
     began_at = LoopClock().now()
     results = await asyncio.gather(*(work(through, ONE, 4.5, done) for _ in range(20)), return_exceptions=True)
     assert len(done) == 14, "these get their turn within 60 s"
@@ -175,7 +183,8 @@ async def test_a_request_waits_while_the_queue_advances_but_not_beyond_the_limit
 
 @simulated
 async def test_the_progress_of_another_repository_does_not_keep_a_request_waiting() -> None:
-    through, done = limiter(at_once=2, each=1, waiting=100), list[str]()
+    through = limiter(at_once=2, each=1, waiting=100)
+    done = list[str]()
     others = [asyncio.create_task(work(through, key, takes_s, done)) for key, takes_s in [(ONE, 30), *[(TWO, 1)] * 20]]
     await asyncio.sleep(0)
     with pytest.raises(Busy, match="waited 5 s"):
@@ -185,7 +194,8 @@ async def test_the_progress_of_another_repository_does_not_keep_a_request_waitin
 
 @simulated
 async def test_a_request_waits_behind_slow_work_for_as_long_as_that_work_is_known_to_advance() -> None:
-    until_at, done = LoopClock().now() + 12, list[str]()
+    until_at = LoopClock().now() + 12
+    done = list[str]()
     through = ConcurrencyLimiter(
         "pushes", at_once=1, at_once_each=1, waiting=8, wait_s=5, advances=lambda _: LoopClock().now() < until_at
     )

@@ -37,7 +37,8 @@ async def edit(cluster, patch):
 
 
 async def listed(cluster, fate, name="bob"):
-    found, cursor = [], ""
+    found = []
+    cursor = ""
     while cursor is not None:
         _, effects, cursor, _ = await cluster[B].service.departures.page(OPERATOR, Departure(name, True), cursor, 40)
         found += [each.text for each in effects if each.fate == fate]
@@ -71,7 +72,8 @@ async def test_refs_are_unusable_only_if_nobody_satisfies_all_rules(rules, unusa
 async def test_a_successor_joins_the_rule_and_is_told_what_else_it_needs():
     rules = {"refs/heads/a": {"push": ["bob"]}, "refs/tags/v*": {"push": ["bob", "ada"], "force": ["bob"]}}
     async with company(protect=rules) as cluster:
-        service, departure = cluster[A].service, Departure("bob", True, successor="eve")
+        service = cluster[A].service
+        departure = Departure("bob", True, successor="eve")
         planned = await service.departures.page(OPERATOR, departure, "", 100)
         assert any(each.text.endswith("gitquorum repo grant acme/web eve write") for each in planned.effects)
         await service.departures.settle(OPERATOR, departure, "")
@@ -91,7 +93,8 @@ async def test_tokens_and_members_in_parts_are_found_revoked_and_cleaned_up():
         await edit(cluster, {"big": group(bob="admin", **dict.fromkeys(people, "read"))})
         assert len(set(await listed(cluster, "survives"))) == 130
         assert await listed(cluster, "unusable") == ["the group big has no admin left"]
-        service, cursor = cluster[A].service, ""
+        service = cluster[A].service
+        cursor = ""
         while cursor is not None:
             cursor = (await service.departures.settle(OPERATOR, Departure("bob", True, True, "eve"), cursor)).next
         await edit(cluster, {"bob": None})
@@ -104,7 +107,8 @@ async def test_tokens_and_members_in_parts_are_found_revoked_and_cleaned_up():
 @simulated
 async def test_a_token_that_was_replaced_meanwhile_is_not_revoked():
     async with company(tokens=tokens("old", "read")) as cluster:
-        service, basis = cluster[A].service, cluster[A].service.access.state
+        service = cluster[A].service
+        basis = cluster[A].service.access.state
         await edit(cluster, {WEB.key: {"tokens": tokens("new", "read")}})
         with pytest.raises(Busy):
             await write_in_steps(service.edits, OPERATOR, {WEB.key: {"tokens": {"read": None}}}, basis)
@@ -160,7 +164,8 @@ async def test_locks_are_found_on_other_nodes_and_a_silent_node_is_named():
 @simulated
 async def test_what_an_account_did_under_a_former_name_is_found():
     async with company() as cluster:
-        service, bob = cluster[A].service, Credential.of("bob-all")
+        service = cluster[A].service
+        bob = Credential.of("bob-all")
         await edit(cluster, {WEB.key: {"tokens": {"ci": tokens("ci", "read")["read"] | {"by": "bob/all"}}}})
         await service.locks.lock(WEB, "a.psd", by=bob)
         await service.owners.rename("bob", "rob", by=OPERATOR)
@@ -186,7 +191,8 @@ async def trash_web(cluster):
 async def test_credentials_in_the_trash_are_shown_and_stay_settled_after_an_undelete(count, revoke):
     made = {f"t{n}": tokens(f"t{n}", "read")["read"] | {"by": ("ada/all", "bob/all")[n % 2]} for n in range(count)}
     async with company(7, tokens=made, keys={"deploy": {"key": public_line(), "by": "bob/all"}}) as cluster:
-        service, repository = cluster[A].service, await trash_web(cluster)
+        service = cluster[A].service
+        repository = await trash_web(cluster)
         await service.names.create(WEB, by=OPERATOR, head=None, key=None)
         await edit(cluster, {WEB.key: {"tokens": {"t1": tokens("namesake", "read")["read"]}}, "bob": None})
         shown = await listed(cluster, "survives")
@@ -199,7 +205,8 @@ async def test_credentials_in_the_trash_are_shown_and_stay_settled_after_an_unde
             cursor = (await service.departures.settle(OPERATOR, Departure("bob", True, revoke, "eve"), cursor)).next
         assert await listed(cluster, "survives") == []
         await service.names.undelete(repository, RepositoryName.parse("acme/old"), by=OPERATOR)
-        now, heirs = service.access.state, set() if revoke else {"eve/from-bob"}
+        now = service.access.state
+        heirs = set() if revoke else {"eve/from-bob"}
         old = now.named("acme/old")
         assert {each.by for each in old.tokens.values()} == {"ada/all"} | heirs
         assert ({each.by for each in old.keys.values()}, len(old.tokens)) == (heirs, count // 2 if revoke else count)
@@ -210,7 +217,8 @@ async def test_credentials_in_the_trash_are_shown_and_stay_settled_after_an_unde
 @simulated
 async def test_a_revocation_in_the_trash_is_refused_if_the_repository_was_undeleted_meanwhile():
     async with company(7, tokens=tokens("ci", "read")) as cluster:
-        service, repository = cluster[A].service, await trash_web(cluster)
+        service = cluster[A].service
+        repository = await trash_web(cluster)
         basis = service.access.state
         await service.names.undelete(repository, None, by=OPERATOR)
         with pytest.raises(Busy):

@@ -79,7 +79,8 @@ async def test_a_push_survives_the_replacement_of_all_its_voters():
     async with InProcessCluster(SEVEN[:6], replicas=3) as cluster:
         await cluster.create()
         old = await voters_of(cluster)
-        new, box = tuple(node for node in cluster.nodes if node not in old), cluster[old[0]]
+        new = tuple(node for node in cluster.nodes if node not in old)
+        box = cluster[old[0]]
 
         async def slow_pack():
             yield bytes(100_000)
@@ -122,8 +123,10 @@ async def test_a_node_removal_resumes_where_it_stopped_only_if_retried_promptly(
 @simulated
 async def test_the_replicas_are_listed_although_a_handover_commits_meanwhile(monkeypatch):
     async with Placed() as cluster:
-        inspector, before = cluster[cluster.first].service.inspector, cluster.voters().nodes
-        status_of, asked = inspector._status_of, asyncio.Event()
+        inspector = cluster[cluster.first].service.inspector
+        before = cluster.voters().nodes
+        status_of = inspector._status_of
+        asked = asyncio.Event()
 
         async def late(*question):
             asked.set()
@@ -140,7 +143,9 @@ async def test_the_replicas_are_listed_although_a_handover_commits_meanwhile(mon
 @simulated
 async def test_a_lookup_waits_for_a_slow_voter_until_it_falls_silent(monkeypatch):
     async with Placed() as cluster:
-        locator, clock, asked = cluster[cluster.spare].runtime.cluster.locator, cluster[A].clock, []
+        locator = cluster[cluster.spare].runtime.cluster.locator
+        clock = cluster[A].clock
+        asked = []
         answer = directory.Directory._read
 
         async def slow(self, repository, fresh):
@@ -151,7 +156,8 @@ async def test_a_lookup_waits_for_a_slow_voter_until_it_falls_silent(monkeypatch
 
         monkeypatch.setattr(directory.Directory, "_read", slow)
         assert (await locator.find(NAME.key, fresh=True)).exists
-        finding, began_at = asyncio.create_task(locator.find(NAME.key, fresh=True)), clock.now()
+        finding = asyncio.create_task(locator.find(NAME.key, fresh=True))
+        began_at = clock.now()
         await cluster.wait_for(lambda: len(asked) == 2)
         cluster.lose(lambda sender, to, _: asked[1] in (sender, to))
         assert (await finding).exists

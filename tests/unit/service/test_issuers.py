@@ -198,7 +198,8 @@ async def test_every_asymmetric_algorithm_is_accepted_with_keys_that_name_none(n
 
 @pytest.mark.parametrize(("published", "named"), [(None, None), ("first", None), (None, "first")])
 async def test_keys_without_an_id_are_accepted_and_can_be_replaced(node, published, named):
-    old, new = other_key(), other_key()
+    old = other_key()
+    new = other_key()
     before, after = (node.corp.signs(key=key, key_id=named, algorithm="ES256") for key in (old, new))
     node.corp.keys = [jwk(old, published), jwk(other_key(), None), jwk(new, published, key_ops=["encrypt"])]
     assert await node.answer(before) is Ruling.ALLOWED

@@ -96,10 +96,12 @@ async def test_a_file_counts_as_missing_while_it_is_being_fetched() -> None:
 async def test_an_upload_is_throttled_to_the_speed_of_its_replication(monkeypatch: pytest.MonkeyPatch) -> None:
     """Otherwise the final sync could exceed git-lfs's timeout (L2)."""
     monkeypatch.setattr(relay, "SYNC_BYTES", 4 * MIB)
-    content, leads = bytes(30 * MIB), []
+    content = bytes(30 * MIB)
+    leads = []
     async with one_repository() as cluster:
         await upload(cluster, A, b"")  # starts the background checks for missing files
-        cluster[B].store.files.write_s, cluster[C].store.files.write_s = 1.0, 5.0
+        cluster[B].store.files.write_s = 1.0
+        cluster[C].store.files.write_s = 5.0
 
         async def pieces() -> AsyncIterator[bytes]:
             for at in range(0, len(content), MIB):
@@ -150,7 +152,8 @@ async def test_other_nodes_finish_an_upload_if_its_coordinator_dies() -> None:
         uploading = asyncio.create_task(upload(cluster, A, LOGO))
         await cluster.settle(1)
         await cluster[A].crash()
-        cluster[C].store.files.failure, cluster.network.rule = None, lambda *_: 0.001
+        cluster[C].store.files.failure = None
+        cluster.network.rule = lambda *_: 0.001
         assert (await uploading).kind is OutcomeKind.UNKNOWN
         await cluster.settle()
         assert await download(cluster, C, LOGO) == LOGO

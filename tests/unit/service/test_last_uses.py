@@ -24,7 +24,10 @@ def day(number):
 
 class MemoryUses:
     def __init__(self):
-        self.rows, self.left, self.saves, self.broken = {}, None, 0, False
+        self.rows = {}
+        self.left = None
+        self.saves = 0
+        self.broken = False
 
     async def days(self, credentials):
         if self.broken:
@@ -33,7 +36,8 @@ class MemoryUses:
 
     async def save(self, days, coverage=None):
         self.rows |= days
-        self.left, self.saves = coverage or self.left, self.saves + 1
+        self.left = coverage or self.left
+        self.saves = self.saves + 1
 
     async def coverage(self):
         return self.left

@@ -112,7 +112,8 @@ async def test_enabling_the_repository_list_requires_level_2_and_every_member_on
 async def test_settings_follow_a_repository_to_its_new_name():
     async with with_web(access="tokens") as (cluster, client):
         await client.service.edits.edit(OPERATOR, {WEB: {"public": True}})
-        deployer, stranger = await holder(cluster, WEB), Client(cluster, C, Credential())
+        deployer = await holder(cluster, WEB)
+        stranger = Client(cluster, C, Credential())
         committed(await client.rename(WEB, SITE))
         committed(await deployer.push(WEB, 2, 1))
         await client.service.edits.edit(OPERATOR, {WEB: {"about": "by its old name"}})
@@ -142,7 +143,9 @@ async def test_a_concurrent_rename_leaves_no_setting_under_the_old_name():
 @simulated
 async def test_a_transfer_requires_rights_for_both_owners_and_drops_the_old_grants():
     async with with_web(access="tokens") as (cluster, client):
-        old, new, deployer = await account(cluster, "acme"), await account(cluster, "bob"), await holder(cluster, WEB)
+        old = await account(cluster, "acme")
+        new = await account(cluster, "bob")
+        deployer = await holder(cluster, WEB)
         await client.service.edits.edit(OPERATOR, {WEB: {"grants": {"bob": "admin"}, "about": "stays"}})
         for owner in (old, new):
             with pytest.raises(AccessRefused):
@@ -185,7 +188,8 @@ async def test_a_node_with_a_stale_list_never_commits_a_push_to_the_wrong_reposi
 async def test_a_push_is_aborted_if_another_repository_has_taken_over_the_name():
     async with with_web() as (cluster, client):
         hide_list(cluster, C)
-        stale, newest = Client(cluster, C), cluster[A].runtime.cluster.catalog
+        stale = Client(cluster, C)
+        newest = cluster[A].runtime.cluster.catalog
         committed(await client.rename(WEB, SITE))
         after_rename = newest.lists, newest.version
         committed(await client.create(WEB))
@@ -203,7 +207,8 @@ async def test_a_push_is_aborted_if_another_repository_has_taken_over_the_name()
 @simulated
 async def test_a_push_is_checked_again_if_its_repository_is_renamed_meanwhile(monkeypatch):
     async with with_web() as (cluster, client):
-        replica, reasons = await cluster[B].replica(parse(WEB)), []
+        replica = await cluster[B].replica(parse(WEB))
+        reasons = []
         submit = replica.submit
 
         async def overtaken(*arguments):
@@ -220,7 +225,8 @@ async def test_a_push_is_checked_again_if_its_repository_is_renamed_meanwhile(mo
 @simulated
 async def test_moving_a_repository_to_the_trash_frees_its_name_and_keeps_its_data():
     async with with_web(access="tokens") as (cluster, client):
-        deployer, eve = await holder(cluster, WEB), await account(cluster, "eve")
+        deployer = await holder(cluster, WEB)
+        eve = await account(cluster, "eve")
         first = committed(await client.delete(WEB, key="once"))
         with pytest.raises(RepositoryAbsent):
             await Client(cluster, C).main(WEB)
@@ -268,7 +274,9 @@ async def test_an_undelete_and_a_concurrent_purge_cannot_both_succeed():
 @simulated
 async def test_a_delayed_deletion_does_not_delete_a_recreated_repository(monkeypatch):
     async with with_web() as (cluster, client):
-        submit, held, go = client.service.writes.submit, asyncio.Event(), asyncio.Event()
+        submit = client.service.writes.submit
+        held = asyncio.Event()
+        go = asyncio.Event()
 
         async def late(write):
             if write.kind is ChangeKind.DELETE:
@@ -293,7 +301,8 @@ async def test_other_nodes_finish_a_rename_if_the_renaming_node_dies():
         cluster.network.rule = lambda sender, to, message: (
             None if sender == A and isinstance(message, Prepare) and message.repository == WEB else LATENCY_S
         )
-        renaming, other = asyncio.create_task(client.rename(WEB, SITE)), Client(cluster, B)
+        renaming = asyncio.create_task(client.rename(WEB, SITE))
+        other = Client(cluster, B)
         await until(lambda: other.lists.get(WEB).pending)
         renaming.cancel()
         await cluster[A].crash()
@@ -344,7 +353,8 @@ async def test_updating_the_repository_list_does_not_scan_large_tables(monkeypat
         many = {naming.entry_tag(f"idle/r{n}"): blob for n in range(SMALL_MAX + 1)}
         await client.service.names.transitions.change("test", lambda _: many)
         await cluster.settle(3)
-        walked, whole = [], Table._flattened
+        walked = []
+        whole = Table._flattened
         monkeypatch.setattr(Table, "_flattened", lambda table: walked.append(table.count) or whole(table))
         for box in cluster.boxes.values():
             monkeypatch.setattr(box.store, "_show", lambda *_: None)  # the fake disk rewrites all refs

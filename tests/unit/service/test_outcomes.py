@@ -10,7 +10,8 @@ from node.protocol.model.ids import RepoId, TxnId
 from tests.support.in_process.runtime import NAME, OPERATOR, A, B, C, InProcessCluster, simulated
 from tests.support.values.access import user
 
-ABORTED, UNKNOWN = OutcomeKind.ABORTED, OutcomeKind.UNKNOWN
+ABORTED = OutcomeKind.ABORTED
+UNKNOWN = OutcomeKind.UNKNOWN
 
 
 async def furnish(cluster: InProcessCluster) -> TxnId:

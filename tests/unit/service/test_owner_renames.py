@@ -57,10 +57,12 @@ def _one_write_per_request(monkeypatch):
 
 def decisions(service):
     """Returns what each credential may do, which branches it may not push, and what it finds in listings."""
-    access, found = service.access.state, {}
+    access = service.access.state
+    found = {}
     updates = [RefUpdate(ref, oid(0), oid(1)) for ref in BRANCHES]
     for secret, repository in product(SECRETS, REPOSITORIES):
-        who, name = identify(access, shows(secret), NOW), access.lists.name_of(repository)
+        who = identify(access, shows(secret), NOW)
+        name = access.lists.name_of(repository)
         barred = sorted(refused(access, who, repository, "refs/heads/main", updates).anyway)
         is_listed = any(name.startswith(text) for text, _ in Reach.of(access, who.holder).parts("", ""))
         found[secret, repository] = right_of(access, who, repository), barred, is_listed
@@ -81,12 +83,15 @@ async def test_no_step_of_a_rename_changes_a_decision(monkeypatch, inline):
     monkeypatch.setattr(parts, "INLINE_MAX", inline)
     async with company() as world:
         await world.service.access.refresh()
-        before, nodes, steps = decisions(world.service), cycle(world.nodes), 0
+        before = decisions(world.service)
+        nodes = cycle(world.nodes)
+        steps = 0
         # The first rename is left unfinished while the others run, and the last one returns to a former name.
         for old, new, most in (("bob", "rob", 2), ("acme", "corp", 30), ("rob", "bo", 30), ("corp", "acme", 30)):
             for _ in range(most):
                 service = world[next(nodes)].service
-                done, steps = await service.owners.rename(old, new, by=OPERATOR), steps + 1
+                done = await service.owners.rename(old, new, by=OPERATOR)
+                steps = steps + 1
                 assert decisions(service) == before, (old, new, steps)
                 assert ((old, new) in (await service.owners.unfinished("", 10))[0]) is not done.finished
                 if done.finished:
@@ -129,7 +134,8 @@ async def test_no_name_changes_hands_through_a_rename():
         await world.make("orphans/left", "trashed/left")
         await world.edit({"lea": None})
         await world.hook("watched/*", by=OPERATOR)
-        client, rename = Client(world), world.service.owners.rename
+        client = Client(world)
+        rename = world.service.owners.rename
         committed(await client.delete("trashed/left"))
         for old, new, words in (
             ("acme", "eve", "is in use"),
@@ -165,7 +171,8 @@ async def test_no_name_changes_hands_through_a_rename():
 async def test_a_repository_that_cannot_move_is_named_and_holds_up_nothing_else(monkeypatch):
     monkeypatch.setattr(owner_renames, "WORK_S", 5.0)
     async with company() as world:
-        rename, client = world.service.owners.rename, Client(world)
+        rename = world.service.owners.rename
+        client = Client(world)
         with pytest.MonkeyPatch.context() as patched:  # a creation under the new name wins a race with the rename
             await world.make("corp/api")
             patched.setattr(owner_renames.OwnerRenames, "_live", lambda *_: [])
@@ -184,7 +191,8 @@ async def test_webhooks_report_the_pushes_before_during_and_after_a_rename():
         await world.hook("acme/*", name="all")
         await world.hook("acme/web", name="one")
         await asyncio.sleep(1)
-        client, tip = Client(world, by=BOB), 0
+        client = Client(world, by=BOB)
+        tip = 0
 
         async def push():
             nonlocal tip

@@ -105,7 +105,8 @@ async def test_the_backup_list_is_complete_despite_concurrent_creations(monkeypa
         await cluster.make(*sorted(names))
         await cluster.rename("bob/r1", "bob/r3a")
         assert not names <= {each.repository for each in await cluster[A].journal.repositories("", 100)}
-        found, page = set(), None
+        found = set()
+        page = None
         while page is None or len(page.summaries) == 3:
             page = await cluster[A].service.snapshots.known(A, page.sequence if page else 0)
             found |= {each.repository for each in page.summaries}
@@ -124,7 +125,10 @@ async def test_the_bucket_sweep_keeps_a_file_that_moves_between_repositories(mon
             yield each
 
     async with Placed(4) as cluster:
-        names, holder, answers, named = (f"bob/r{number}" for number in range(999)), [], [], in_bucket.named
+        names = (f"bob/r{number}" for number in range(999))
+        holder = []
+        answers = []
+        named = in_bucket.named
 
         async def evade(node):
             name = next(each for each in names if node not in cluster[A].runtime.nodes.place(each))

@@ -87,7 +87,8 @@ async def test_a_flood_of_requests_for_tokens_cannot_delay_or_outlive_a_revocati
     monkeypatch.setattr(access_edits, "WAITING_TOKENS_MAX", 60)
     async with HookCluster() as world:
         await crowded(world)
-        answers, versions = Counter(), []
+        answers = Counter()
+        versions = []
 
         async def flood(number):
             for again in range(1000):
@@ -116,7 +117,8 @@ async def test_parts_follow_their_repository_and_are_removed_with_it(monkeypatch
     monkeypatch.setattr(part_removal, "IDLE_S", 2)
     async with HookCluster(trash_days=7) as world:
         await crowded(world)
-        names, token = world.service.names, Credential.of("p5")
+        names = world.service.names
+        token = Credential.of("p5")
         await names.rename(await resolved(world, WEB), RepositoryName.parse("bob/shop"), by=BOB)
         await world.make(WEB)
         assert [await may_push(world, by, name) for name in ("bob/shop", WEB) for by in (EVE, token)] == [1, 1, 0, 0]
@@ -144,10 +146,12 @@ async def test_the_log_shows_the_changed_entries_and_the_audit_adds_them_up():
         await crowded(world)
         await world.edit({WEB: {"grants": {"p1": None, "p2": "write"}}})
         await world.edit({WEB: {"tokens": None}}, OPERATOR)
-        changes, since = [], 0
+        changes = []
+        since = 0
         while since is not None:
             page = await world.service.access_log.page(since, 100, Consistency.LINEARIZABLE)
-            changes, since = [*changes, *page.changes], page.next
+            changes = [*changes, *page.changes]
+            since = page.next
         *_, edit, drop = changes
         assert for_logs(edit.before) == {"grants": {"p1": "read", "p2": "read"}, "total": {"grants": 111, "tokens": 110}}
         assert for_logs(edit.after) == {"grants": {"p2": "write"}, "total": {"grants": 110, "tokens": 110}}

@@ -22,9 +22,15 @@ from tests.support.in_process.outcomes import lose
 from tests.support.in_process.runtime import MAIN, NAME, A, B, C, InProcessCluster, oid, push_to, simulated
 from tests.support.waiting import until
 
-COMMITTED, REJECTED, UNKNOWN = OutcomeKind.COMMITTED, OutcomeKind.REJECTED, OutcomeKind.UNKNOWN
-TOPIC, ADA, BOB = "refs/heads/topic", Credential("ada"), Credential("bob")
-CREATE, DELETE, ADVANCE = Command(TOPIC, oid(0), oid(7)), Command(TOPIC, oid(7), oid(0)), Command(MAIN, oid(1), oid(2))
+COMMITTED = OutcomeKind.COMMITTED
+REJECTED = OutcomeKind.REJECTED
+UNKNOWN = OutcomeKind.UNKNOWN
+TOPIC = "refs/heads/topic"
+ADA = Credential("ada")
+BOB = Credential("bob")
+CREATE = Command(TOPIC, oid(0), oid(7))
+DELETE = Command(TOPIC, oid(7), oid(0))
+ADVANCE = Command(MAIN, oid(1), oid(2))
 
 
 class Cluster(InProcessCluster):
@@ -43,7 +49,8 @@ class Cluster(InProcessCluster):
 
     async def send(self, node, *commands, by=ADA, atomic=False, before=None, **arrived):
         """Sends one POST. ``before`` runs in the place of the push's checks."""
-        service, client = self[node].service, digest_of_client(by)
+        service = self[node].service
+        client = digest_of_client(by)
         arrival = replace(Arrival(NAME, commands, client, key_of(client, commands, ()), from_git=True), **arrived)
 
         async def push():
@@ -205,7 +212,8 @@ async def test_a_repeat_learns_the_outcome_from_a_node_that_died_in_between(lost
         await asyncio.sleep(0.1)
         dropped = []
         lose(cluster, lambda _, __, message: isinstance(message, lost) and not dropped.append(message))
-        txn, first = cluster[A].next_txn, asyncio.create_task(cluster.git_push(A, ADVANCE))
+        txn = cluster[A].next_txn
+        first = asyncio.create_task(cluster.git_push(A, ADVANCE))
         await until(lambda: dropped, 1, 0.001)
         await cluster[A].crash()
         await first
@@ -260,7 +268,8 @@ async def test_a_push_to_a_deleted_repository_is_not_refused_if_the_other_end_of
 @simulated
 async def test_a_repeat_finds_the_first_copy_in_history_whose_download_has_just_ended(monkeypatch):
     async with Cluster() as cluster:
-        first, journal = await cluster.git_push(A, ADVANCE), cluster[B].journal
+        first = await cluster.git_push(A, ADVANCE)
+        journal = cluster[B].journal
 
         async def end_download(repository):
             monkeypatch.undo()
@@ -432,7 +441,8 @@ async def test_refs_that_conflict_with_each_other_are_refused(level):
 @simulated
 async def test_a_refusal_stays_certain_if_the_reports_of_live_voters_are_late():
     async with Cluster() as cluster:
-        asked, usual = [], cluster.network.rule
+        asked = []
+        usual = cluster.network.rule
 
         def rule(sender, to, message):
             if isinstance(message, PushQuery) and to not in asked:

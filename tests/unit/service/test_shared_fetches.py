@@ -103,7 +103,8 @@ def reading(reader: AnswerReader, every_s: float = 0.0) -> "asyncio.Task[bytes]"
 @pytest.mark.parametrize("pieces", [3, MANY])
 @simulated
 async def test_forty_eight_identical_fetches_share_one_git_process(pieces: int) -> None:
-    node, git = Node(turns=1), Git(pieces, takes_s=0.01)
+    node = Node(turns=1)
+    git = Git(pieces, takes_s=0.01)
     tasks = []
     for _ in range(48):
         tasks.append(reading(node.fetch("same", git), every_s=0.001))
@@ -114,7 +115,8 @@ async def test_forty_eight_identical_fetches_share_one_git_process(pieces: int) 
 
 @simulated
 async def test_a_stalled_reader_does_not_affect_other_readers_of_the_same_response() -> None:
-    node, git = Node(turns=1), Git(MANY)
+    node = Node(turns=1)
+    git = Git(MANY)
     stalled = node.fetch("same", git)
     await anext(stalled)
     began_at = LoopClock().now()
@@ -127,7 +129,8 @@ async def test_a_stalled_reader_does_not_affect_other_readers_of_the_same_respon
 
 @simulated
 async def test_a_late_reader_gets_the_beginning_from_memory_and_the_rest_from_the_spool() -> None:
-    node, git = Node(turns=1), Git(MANY)
+    node = Node(turns=1)
+    git = Git(MANY)
     await read(node.fetch("same", git))
     await read(node.fetch("same", git))
     late = node.fetch("same", git)
@@ -139,7 +142,8 @@ async def test_a_late_reader_gets_the_beginning_from_memory_and_the_rest_from_th
 
 @simulated
 async def test_the_second_identical_fetch_caches_its_response_for_a_minute() -> None:
-    node, git = Node(turns=2), Git()
+    node = Node(turns=2)
+    git = Git()
     await read(node.fetch("once", git))
     assert node.left == 0
     await asyncio.sleep(KEEP_S + 1)
@@ -156,7 +160,9 @@ async def test_the_second_identical_fetch_caches_its_response_for_a_minute() -> 
 
 @simulated
 async def test_a_failed_response_is_not_reused() -> None:
-    node, broken, git = Node(turns=1), Git(breaks_at=2, takes_s=1.0), Git()
+    node = Node(turns=1)
+    broken = Git(breaks_at=2, takes_s=1.0)
+    git = Git()
     tasks = [reading(node.fetch("same", broken)) for _ in range(3)]
     for task in tasks:
         with pytest.raises(FetchFailed, match="unresolved delta"):
@@ -168,7 +174,8 @@ async def test_a_failed_response_is_not_reused() -> None:
 @simulated
 async def test_a_response_is_not_shared_once_its_beginning_has_been_discarded(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(shared_fetches, "ALONE_BYTES_MAX", 2 * MEMORY_BYTES)
-    node, git = Node(turns=4), Git(MANY, takes_s=0.01)
+    node = Node(turns=4)
+    git = Git(MANY, takes_s=0.01)
     first = reading(node.fetch("same", git), every_s=0.01)
     await asyncio.sleep(0.01 * (MANY - 2))
     others = [reading(node.fetch("same", git)) for _ in range(5)]
@@ -179,7 +186,8 @@ async def test_a_response_is_not_shared_once_its_beginning_has_been_discarded(mo
 @simulated
 async def test_cached_responses_are_evicted_to_make_room_for_active_ones(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(shared_fetches, "STORED_BYTES_MAX", 5 * MEMORY_BYTES)
-    node, git = Node(turns=1), Git(MANY)
+    node = Node(turns=1)
+    git = Git(MANY)
     for key in ("a", "b", "c"):
         for _ in range(2):
             assert await read(node.fetch(key, git)) == whole(git)
@@ -203,7 +211,8 @@ async def test_a_stalled_reader_cannot_monopolize_spool_space(monkeypatch: pytes
     for reader in stalled:
         await anext(reader)
     await asyncio.sleep(20)
-    git, crowd = Git(MANY, takes_s=0.05), []
+    git = Git(MANY, takes_s=0.05)
+    crowd = []
     for _ in range(3):
         crowd.append(reading(node.fetch("same", git)))
         await asyncio.sleep(1)
@@ -228,7 +237,8 @@ async def test_a_full_disk_slows_responses_down_but_does_not_corrupt_them(monkey
 
 @simulated
 async def test_queued_fetches_are_told_their_position_and_are_served_in_order() -> None:
-    node, git = Node(turns=1), Git(pieces=3, takes_s=4.0)
+    node = Node(turns=1)
+    git = Git(pieces=3, takes_s=4.0)
     served: list[int] = []
     words: list[list[int]] = [[], [], []]
 
@@ -260,14 +270,16 @@ async def test_a_fetch_that_waits_for_a_repository_check_holds_no_slot() -> None
 @simulated
 async def test_the_queue_order_is_computed_once_a_second(monkeypatch: pytest.MonkeyPatch) -> None:
     """Computing the order separately for each of 2,000 waiting fetches would overload the node."""
-    order, found = shared_fetches.Turns._order, list[float]()
+    order = shared_fetches.Turns._order
+    found = list[float]()
 
     def counted(turns: shared_fetches.Turns) -> object:
         found.append(LoopClock().now())
         return order(turns)
 
     monkeypatch.setattr(shared_fetches.Turns, "_order", counted)
-    node, heard = Node(turns=1), list[object]()
+    node = Node(turns=1)
+    heard = list[object]()
 
     async def wait(reader: AnswerReader) -> None:
         heard.extend([await anext(reader) for _ in range(3)])
@@ -294,8 +306,10 @@ async def test_the_wait_for_a_slot_is_long_but_bounded() -> None:
 
 @simulated
 async def test_a_client_disconnect_cancels_its_running_or_queued_fetch() -> None:
-    node, git = Node(turns=1), Git(takes_s=1.0)
-    first, second = reading(node.fetch("a", git)), reading(node.fetch("b", git))
+    node = Node(turns=1)
+    git = Git(takes_s=1.0)
+    first = reading(node.fetch("a", git))
+    second = reading(node.fetch("b", git))
     unread = node.fetch("c", git)
     await asyncio.sleep(0.5)
     await unread.aclose()
@@ -310,7 +324,8 @@ async def test_a_client_disconnect_cancels_its_running_or_queued_fetch() -> None
 
 @simulated
 async def test_a_stopping_node_terminates_every_git_process() -> None:
-    node, git = Node(turns=1), Git(takes_s=1.0)
+    node = Node(turns=1)
+    git = Git(takes_s=1.0)
     tasks = [reading(node.fetch(key, git)) for key in "ab"]
     await asyncio.sleep(0.5)
     await node.fetches.close()
@@ -322,7 +337,8 @@ async def test_a_stopping_node_terminates_every_git_process() -> None:
 
 @simulated
 async def test_a_clone_does_not_wait_for_all_queued_fetches_of_a_build_farm() -> None:
-    node, done = Node(turns=2), list[str]()
+    node = Node(turns=2)
+    done = list[str]()
 
     async def clone(client: str, key: str) -> None:
         await read(node.fetches.fetch(key, Git(takes_s=1.0), client=client))
@@ -344,13 +360,15 @@ async def test_a_clone_does_not_wait_for_all_queued_fetches_of_a_build_farm() ->
 
 @simulated
 async def test_a_slow_reader_keeps_its_slot_if_no_fetch_is_waiting() -> None:
-    node, git = Node(turns=1, room=0), Git(MANY)
+    node = Node(turns=1, room=0)
+    git = Git(MANY)
     assert await read(node.fetch("a", git), every_s=60) == whole(git)
 
 
 @simulated
 async def test_slow_readers_are_evicted_and_steady_readers_are_not() -> None:
-    node, git = Node(turns=3, room=0), Git(MANY)
+    node = Node(turns=3, room=0)
+    git = Git(MANY)
     unread = node.fetch("unread", git)
     trickling = reading(node.fetch("trickling", git), every_s=1.5 * PIECE_BYTES / PACE_BYTES_PER_S)
     steady = reading(node.fetch("steady", git), every_s=0.9 * PIECE_BYTES / PACE_BYTES_PER_S)
@@ -373,7 +391,8 @@ def at(kib_per_s: float) -> float:
 
 @simulated
 async def test_slow_readers_delay_a_small_fetch_by_only_about_a_minute() -> None:
-    node, git = Node(turns=16, room=0), Git(20 * MANY)
+    node = Node(turns=16, room=0)
+    git = Git(20 * MANY)
     slow = [reading(node.fetch(number, git), at(50 if number else 40)) for number in range(16)]
     await asyncio.sleep(60)
     began_at = LoopClock().now()
@@ -388,7 +407,8 @@ async def test_slow_readers_delay_a_small_fetch_by_only_about_a_minute() -> None
 
 @simulated
 async def test_a_slow_reader_keeps_its_slot_while_other_fetches_wait_only_briefly() -> None:
-    node, git = Node(turns=2, room=0), Git(2 * MANY)
+    node = Node(turns=2, room=0)
+    git = Git(2 * MANY)
     slow = reading(node.fetch("slow", git), at(40))
     brief = Git(takes_s=1.0)
     queue = [reading(node.fetch("first", brief)), reading(node.fetch("second", brief))]
@@ -402,7 +422,8 @@ async def test_a_slow_reader_keeps_its_slot_while_other_fetches_wait_only_briefl
 @simulated
 async def test_a_fast_reader_keeps_its_slot_no_matter_how_long_others_wait(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(shared_fetches, "STRICTER_S", 1.0)
-    node, git = Node(turns=1, room=0), Git(10 * MANY)
+    node = Node(turns=1, room=0)
+    git = Git(10 * MANY)
     quick = reading(node.fetch("quick", git), at(600))
     began_at = LoopClock().now()
     await read(node.fetch("small", Git()))
@@ -412,7 +433,8 @@ async def test_a_fast_reader_keeps_its_slot_no_matter_how_long_others_wait(monke
 
 @simulated
 async def test_a_reader_that_stops_reading_is_soon_treated_as_slow() -> None:
-    node, git = Node(turns=1, room=0), Git(MANY)
+    node = Node(turns=1, room=0)
+    git = Git(MANY)
     quick_at_first = node.fetch("a", git)
     for _ in range(20):
         await anext(quick_at_first)
@@ -423,7 +445,8 @@ async def test_a_reader_that_stops_reading_is_soon_treated_as_slow() -> None:
 
 @simulated
 async def test_a_reader_is_dropped_if_it_reads_a_shared_response_too_slowly() -> None:
-    node, git = Node(turns=1, room=0), Git(MANY)
+    node = Node(turns=1, room=0)
+    git = Git(MANY)
     stalled = node.fetch("same", git)
     await anext(stalled)
     assert await read(node.fetch("same", git)) == whole(git)

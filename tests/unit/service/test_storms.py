@@ -165,7 +165,8 @@ async def test_a_queued_push_is_answered_even_if_its_replica_is_reloaded() -> No
 async def test_requesting_a_replica_during_a_reload_returns_the_reloaded_replica() -> None:
     """If the new replica were loaded while the old one was still writing a commit, the new replica would miss that commit."""
     async with cluster_with_repository() as cluster:
-        table, old = replicas(cluster[A].runtime), await cluster[A].replica()
+        table = replicas(cluster[A].runtime)
+        old = await cluster[A].replica()
         loading = asyncio.create_task(table.reload(NAME.key, "this replica is being repaired"))
         await asyncio.sleep(0)
         again = asyncio.create_task(table.reload(NAME.key, "this replica is being repaired"))
@@ -182,10 +183,12 @@ async def test_requesting_a_replica_during_a_reload_returns_the_reloaded_replica
 async def test_a_closed_replica_refuses_requests_immediately() -> None:
     """A rejoin closes all replicas. A caller that has just obtained a replica must not wait for ever for an answer."""
     async with cluster_with_repository() as cluster:
-        replica, runtime = await cluster[A].replica(), cluster[A].runtime
+        replica = await cluster[A].replica()
+        runtime = cluster[A].runtime
         assert runtime is not None
         await replica.close("this node rejoins")
-        record, now = replica.voter.record, asyncio.get_running_loop().time()
+        record = replica.voter.record
+        now = asyncio.get_running_loop().time()
         claim = Claim(NAME.key, replica.register.voters.digest, Ballot(record.promised.round + 1, B, 0), 1.0)
         submitted = Submitted(ChangeKind.UPDATE, Request(TxnId("tx-1"), "alice", A, 0), now + 2.0)
         refused = await asyncio.wait_for(reply_to(runtime, B, claim), 10)

@@ -97,7 +97,8 @@ async def test_a_write_waits_for_a_slot_until_the_majority_is_gone():
 
 
 def start_push(cluster, branch, **fields):
-    wait, commands = ClientWait(), [Command(f"refs/heads/{branch}", oid(0), oid(1))]
+    wait = ClientWait()
+    commands = [Command(f"refs/heads/{branch}", oid(0), oid(1))]
     return asyncio.create_task(push_to(cluster[A].service, NAME, commands, wait=wait, **fields)), wait
 
 
@@ -162,7 +163,8 @@ async def test_a_queued_push_is_not_proposed_while_its_rights_are_being_confirme
         await asyncio.sleep(0.1)
         queued, _ = start_push(cluster, "queued")
         await asyncio.sleep(0.5)
-        access, confirmed = cluster[A].service.access, asyncio.Event()
+        access = cluster[A].service.access
+        confirmed = asyncio.Event()
         require = access.require
 
         async def slowly(*arguments):
@@ -208,7 +210,8 @@ async def test_a_lookup_does_not_count_an_abort_that_was_sent_before_it_arrived(
     async with cluster_with_repository() as cluster:
         version = (await cluster.push(A, 1)).position.version
         await cluster.settle(2)
-        replica, outcomes = await cluster[A].replica(), cluster[A].service.outcomes
+        replica = await cluster[A].replica()
+        outcomes = cluster[A].service.outcomes
         cluster[A].journal.write_s = 0.3
         replica.settle(version)
         earlier = replica.coordinator.last_ballot

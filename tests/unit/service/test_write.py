@@ -23,7 +23,10 @@ from node.service.write.command import Command
 from tests.support.in_process.insides import rows, unanswered
 from tests.support.in_process.runtime import MAIN, NAME, A, B, C, InProcessCluster, oid, one_repository, push_to, simulated
 
-COMMITTED, ABORTED, UNKNOWN, REJECTED = OutcomeKind.COMMITTED, OutcomeKind.ABORTED, OutcomeKind.UNKNOWN, OutcomeKind.REJECTED
+COMMITTED = OutcomeKind.COMMITTED
+ABORTED = OutcomeKind.ABORTED
+UNKNOWN = OutcomeKind.UNKNOWN
+REJECTED = OutcomeKind.REJECTED
 LONGEST_S = 2.0 + 0.6 + 0.1
 """The maximum duration of a write: the deadline, plus the time for an abort, plus a small margin."""
 
@@ -392,7 +395,8 @@ async def test_the_cost_of_a_push_is_linear_in_the_number_of_its_refs() -> None:
 
         gc.disable()  # collecting the garbage of earlier tests would distort the timing
         try:
-            few, many = await cost(1000), await cost(8000)
+            few = await cost(1000)
+            many = await cost(8000)
         finally:
             gc.enable()
         assert many < 24 * few, f"8,000 refs took {many:.2f} s, 1,000 took {few:.2f} s"

@@ -12,7 +12,8 @@ from node.protocol.messages import HookCursor
 from node.protocol.model.ids import RepoId
 from node.storage.hook_cursors import FILE, SqliteCursors
 
-WEB, API = HookCursor("hook:ci@1", RepoId("acme/web"), 3, 4), HookCursor("hook:ci@1", RepoId("acme/api"), 7, 7)
+WEB = HookCursor("hook:ci@1", RepoId("acme/web"), 3, 4)
+API = HookCursor("hook:ci@1", RepoId("acme/api"), 7, 7)
 
 
 async def test_damaged_rows_are_ignored(tmp_path: Path) -> None:

@@ -15,7 +15,8 @@ NODES = NodeList(3, {"node-1": NodeRecord("http://127.0.0.1:3001")}, ("node-1",)
 
 @pytest.fixture
 async def node(tmp_path):
-    data, key = tmp_path / "data", tmp_path / "key.pem"
+    data = tmp_path / "data"
+    key = tmp_path / "key.pem"
     for name in CONTENT:
         (data / name).parent.mkdir(parents=True)
         (data / name).write_text(name)
@@ -30,7 +31,9 @@ async def node(tmp_path):
 def test_an_interrupted_reset_is_finished_at_the_next_start(node, monkeypatch, renames, may_found):
     data, key = node
     assert reset_if_requested(data, key) is None
-    former, rename, done = request_reset(data, may_found=may_found), Path.rename, []
+    former = request_reset(data, may_found=may_found)
+    rename = Path.rename
+    done = []
 
     def interrupted(path, target):
         done.append(rename(path, target))

@@ -51,7 +51,8 @@ async def test_cancellation_is_deferred_until_uninterruptible_work_has_ended(thr
 
 
 async def test_work_does_not_start_if_its_caller_was_cancelled(threads: Threads) -> None:
-    go, done = threading.Event(), list[int]()
+    go = threading.Event()
+    done = list[int]()
     busy = [threads.finish(go.wait, 10) for _ in range(2)]
     caller = asyncio.create_task(threads.run(done.append, 1))
     await asyncio.sleep(0)

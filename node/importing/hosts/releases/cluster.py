@@ -67,7 +67,9 @@ class ClusterReleases:
     def __init__(self, url: str, name: str) -> None:
         path = path_of(repository_name(name))
         limits = get(url, path).require(name, Repository).get("limits", {})
-        self._url, self._name, self._path = url, name, f"/api/v3{path}/releases"
+        self._url = url
+        self._name = name
+        self._path = f"/api/v3{path}/releases"
         self.level = limits.get("level", LOWEST)
         self.file_bytes_max = limits.get("lfs_file_bytes_max", FILE_BYTES_MAX)
         self.keeps_origins = Feature.IMPORTED_RELEASES.allowed_at(self.level)
@@ -81,7 +83,8 @@ class ClusterReleases:
         return stack
 
     def read(self) -> list[Stored]:
-        found, query = dict[int, Stored](), f"per_page={PAGE}" * Feature.METADATA.allowed_at(self.level)
+        found = dict[int, Stored]()
+        query = f"per_page={PAGE}" * Feature.METADATA.allowed_at(self.level)
         while query:
             answer = get(self._url, f"{self._path}?{query}", SILENCE_S)
             page = msgspec.convert(answer.require("the releases here cannot be listed"), list[Stored])

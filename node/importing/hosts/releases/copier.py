@@ -51,7 +51,11 @@ class Copier:
     _cluster: ClusterReleases
 
     def __init__(self, url: str, host: Host, api: SourceApi, move: Move, job: Job, reporter: Reporter) -> None:
-        self._url, self._host, self._api, self._move, self._job = url, host, api, move, job
+        self._url = url
+        self._host = host
+        self._api = api
+        self._move = move
+        self._job = job
         self._progress = Progress(reporter, PROGRESS_S)
         self._reporter = reporter
         self._is_listed = False
@@ -73,7 +77,8 @@ class Copier:
 
     def copy(self, releases: Releases, *, may_be_archived: bool) -> bool:
         """Returns whether anything was written."""
-        move, self._cluster = self._move, ClusterReleases(self._url, self._move.name)
+        move = self._move
+        self._cluster = ClusterReleases(self._url, self._move.name)
         move.notes += releases.notes
         move.left_behind |= releases.left_behind
         if releases.truncated:
@@ -121,9 +126,12 @@ class Copier:
             return {}
         pairs, extra = paired(self._read().all, self._cluster.read())
         releases = [release.text.tag_name for release, old in pairs if not old or old.text != release.text]
-        files, only_here, count = list[str](), list[str](), 0
+        files = list[str]()
+        only_here = list[str]()
+        count = 0
         for release, old in pairs:
-            assets, tag = {each.name: each for each in (old.assets if old else ())}, release.text.tag_name
+            assets = {each.name: each for each in (old.assets if old else ())}
+            tag = release.text.tag_name
             for file in release.files:
                 asset = assets.pop(file.name, None)
                 if self._checksums.get((file.url, file.version), "") is not None:
@@ -183,7 +191,9 @@ class Copier:
 
     def _copy_text(self, release: Release, old: Stored | None, *, keeps_latest: bool) -> Stored | None:
         """Returns the release that receives the files, or ``None`` if another release with this tag was made here."""
-        cluster, text, origin = self._cluster, release.text, old.imported if old else None
+        cluster = self._cluster
+        text = release.text
+        origin = old.imported if old else None
         if old and old.text != text and not (old.is_untouched or self._job.prune):
             self._kept.append(text.tag_name)
             return old if origin else None
@@ -258,7 +268,8 @@ def _tally(count: int, differing: list[str], only_here: list[str]) -> dict[str, 
 
 def paired(there: Sequence[Release], here: Sequence[Stored]) -> tuple[list[tuple[Release, Stored | None]], list[Stored]]:
     """Returns each of the source's releases with its counterpart, and the releases that exist only here."""
-    found, free = dict[str, Stored](), {each.id: each for each in here}
+    found = dict[str, Stored]()
+    free = {each.id: each for each in here}
     for key_there, key_here in _KEYS:
         candidates: dict[Hashable, list[Stored]] = {}
         for stored in sorted(free.values(), key=lambda each: each.id):

@@ -26,7 +26,10 @@ class FileLost(CommandError):
 
 class Download:
     def __init__(self, api: SourceApi, file: File, folder: Path, bytes_max: int, progress: Progress) -> None:
-        self._api, self._file, self._bytes_max, self._progress = api, file, bytes_max, progress
+        self._api = api
+        self._file = file
+        self._bytes_max = bytes_max
+        self._progress = progress
         self.path = folder / fingerprint(file.url, file.version)
         self._sha256 = ""
 
@@ -53,7 +56,8 @@ class Download:
         return Response(url, answer.status, answer.headers, b"")
 
     def _open(self, headers: dict[str, str]) -> tuple[str, HTTPResponse]:
-        url, secret = self._file.url, self._api.authorization
+        url = self._file.url
+        secret = self._api.authorization
         for _ in range(REDIRECTS_MAX + 1):
             answer = opened(url, {"Accept": "application/octet-stream", **headers, **secret})
             if answer.status not in REDIRECTS or "Location" not in answer.headers:
@@ -73,7 +77,8 @@ class Download:
                 self._progress.report(f"{self._file.name}: {megabytes(offset)} downloaded")
 
     def _verify(self) -> None:
-        size, expected = self.path.stat().st_size, self._file.size_bytes
+        size = self.path.stat().st_size
+        expected = self._file.size_bytes
         if expected not in (None, size):
             raise self._discarded(f"the source sent {size:,} bytes instead of {expected:,}")
         with self.path.open("rb") as file:

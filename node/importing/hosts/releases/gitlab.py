@@ -66,11 +66,13 @@ class _PackageFile(Struct):
 
 def releases(api: SourceApi, host: Host, hosted: HostedRepository, first: Response) -> Iterator[Release]:
     """An upcoming release becomes a prerelease."""
-    listed, project = list(api.items(first, _Release, "releases")), _Project(api, host, hosted)
+    listed = list(api.items(first, _Release, "releases"))
+    project = _Project(api, host, hosted)
     released = (each for each in listed if not each.upcoming_release)
     latest = max(released, key=lambda each: ms_of(each.released_at) or 0, default=None)
     for each in listed:
-        files, links = [], []
+        files = []
+        links = []
         for link in sorted(each.assets.links, key=lambda link: link.id):
             if file := project.file_at(link.url, link.name):
                 files.append(file)
@@ -93,8 +95,12 @@ def releases(api: SourceApi, host: Host, hosted: HostedRepository, first: Respon
 
 class _Project:
     def __init__(self, api: SourceApi, host: Host, hosted: HostedRepository) -> None:
-        self._api, self._hosted, self._url, self._web = api, hosted, host.api_url(hosted.path), urlsplit(host.web)
-        path, prefix = re.escape(hosted.path), re.escape(unquote(self._web.path))
+        self._api = api
+        self._hosted = hosted
+        self._url = host.api_url(hosted.path)
+        self._web = urlsplit(host.web)
+        path = re.escape(hosted.path)
+        prefix = re.escape(unquote(self._web.path))
         roots = f"{path}|-/project/{hosted.id}|api/v4/projects/(?:{hosted.id}|{path})"
         self._own = re.compile(f"(?:{prefix}){{0,2}}/(?:{roots})/(.+)", re.IGNORECASE)
         self._packages: dict[tuple[str, str], dict[str, _PackageFile]] = {}
@@ -147,7 +153,8 @@ class _Project:
         changes: bool = False,
     ) -> File:
         """``changes`` tells that the same URL may later serve other content."""
-        name, url = "artifacts.zip" if parts[-1] == "artifacts" else parts[-1], f"{self._url}/{quote('/'.join(parts))}"
+        name = "artifacts.zip" if parts[-1] == "artifacts" else parts[-1]
+        url = f"{self._url}/{quote('/'.join(parts))}"
         version = fingerprint(parts, stored) if stored or not changes else ""
         size, checksum = (stored.size, stored.file_sha256) if stored else (None, None)
         return File(name, url, version, size, checksum, title * (title != name), restricted=restricted)
@@ -156,7 +163,8 @@ class _Project:
         """Returns the newest file of each name, which is the one that a download gets."""
         if (name, version) not in self._packages:
             query = urlencode({"package_type": "generic", "package_name": name, "package_version": version, "per_page": 100})
-            first, files = self._api.get(f"{self._url}/packages?{query}"), list[_PackageFile]()
+            first = self._api.get(f"{self._url}/packages?{query}")
+            files = list[_PackageFile]()
             for each in self._api.items(first, _Package, "packages") if first.status == 200 else ():
                 if (each.name, each.version) == (name, version):  # the filter also accepts similar names
                     page = self._api.get(f"{self._url}/packages/{each.id}/package_files?per_page=100")

@@ -81,7 +81,8 @@ def read_releases(api: SourceApi, host: Host, hosted: HostedRepository, *, skip_
 
 
 def _releases(api: SourceApi, host: Host, hosted: HostedRepository, first: Response, found: Releases) -> Iterator[Release]:
-    listed, latest_id = list[_Release](), None
+    listed = list[_Release]()
+    latest_id = None
     try:
         for each in api.items(first, _Release, "releases"):
             listed.append(each)
@@ -92,7 +93,9 @@ def _releases(api: SourceApi, host: Host, hosted: HostedRepository, first: Respo
             raise latest.refusal()
         latest_id = latest.decoded(_Release, "a release").id if latest.status == 200 else None
     for each in listed:
-        tag, files, links = each.tag_name or f"untagged-{each.id}", [], []
+        tag = each.tag_name or f"untagged-{each.id}"
+        files = []
+        links = []
         for asset in sorted(each.assets or (), key=lambda asset: asset.id):
             if asset.type == "external":
                 links.append((asset.name, asset.browser_download_url))
@@ -131,7 +134,8 @@ def _file(host: Host, hosted: HostedRepository, asset: _Asset) -> File:
 
 
 def _fitted(release: Release, found: Releases) -> Release:
-    text, files = release.text, dict[str, File]()
+    text = release.text
+    files = dict[str, File]()
     for file in release.files:
         if file.size_bytes == 0:
             found.leave("release_files", f"left out: {text.tag_name}/{file.name}, which is empty")

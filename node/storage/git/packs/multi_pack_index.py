@@ -27,7 +27,8 @@ NAME_BYTES_MAX = 96
 """Enough for the file name of a pack's index in any object format."""
 
 _PACK = re.compile(f"pack-{OID_PATTERN}".encode())
-_HASH_VERSION_AT, _SHA256_VERSION = 5, b"\2"
+_HASH_VERSION_AT = 5
+_SHA256_VERSION = b"\2"
 
 
 def write_index(git: Git, folder: Path, left_out: AbstractSet[str] = frozenset()) -> str:
@@ -83,7 +84,8 @@ def has_valid_trailer(path: Path) -> bool:
     with path.open("rb", buffering=0) as file:
         checksum = path.stem.removeprefix(PART_INDEX).removeprefix("-")  # a bitmap is named after the checksum of its index
         object_format = ObjectFormat.of(checksum) if checksum else _format_in_header(file)
-        body, tail = object_format.hasher(), b""
+        body = object_format.hasher()
+        tail = b""
         while piece := file.read(READ_BYTES):
             held = tail + piece
             body.update(held[: -object_format.oid_bytes])

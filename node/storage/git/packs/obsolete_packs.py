@@ -88,7 +88,9 @@ class DiskObsoletePacks:
 
     def _remove(self, leaving: Leaving, hide: AbstractSet[str]) -> tuple[int, int]:
         """Takes the lock separately for each pack, so that no push waits long (K8)."""
-        name, count, freed = leaving.repository, 0, 0
+        name = leaving.repository
+        count = 0
+        freed = 0
         folder = self._repositories.locations.need(name)
         for pack in sorted(leaving.names - named_in_index(folder)):
             base = f"{folder}/objects/pack/{pack}"
@@ -99,7 +101,8 @@ class DiskObsoletePacks:
                     gone.add(f"{base}.idx")
                     _hide(base)
                 elif not os.path.lexists(f"{base}.idx"):  # keep the pack if a push has restored its index
-                    count, freed = count + 1, freed + _delete(base, gone)
+                    count = count + 1
+                    freed = freed + _delete(base, gone)
         fsync(folder / "objects" / "pack")
         return count, freed
 

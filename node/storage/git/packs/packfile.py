@@ -85,11 +85,15 @@ def entry_at(data: bytes, offset: int, object_format: ObjectFormat) -> PackEntry
     """Raises ``MalformedPack``."""
     try:
         byte = data[offset]
-        kind, size, shift, at = (byte >> 4) & 7, byte & 15, 4, offset + 1
+        kind = (byte >> 4) & 7
+        size = byte & 15
+        shift = 4
+        at = offset + 1
         while byte & 128:
             byte = data[at]
             size |= (byte & 127) << shift
-            shift, at = shift + 7, at + 1
+            shift = shift + 7
+            at = at + 1
             if shift > 63:
                 raise MalformedPack("entry size overflows")
         if kind == EntryKind.OFS_DELTA:
@@ -118,14 +122,20 @@ def _distance(data: bytes, at: int) -> tuple[int, int]:
 
 def delta_sizes(head: bytes) -> tuple[int, int]:
     """Parses the source and target sizes from the first bytes of an inflated delta. Raises ``MalformedPack``."""
-    sizes, at, head = [], 0, head[:_DELTA_HEADER_BYTES_MAX]
+    sizes = []
+    at = 0
+    head = head[:_DELTA_HEADER_BYTES_MAX]
     try:
         for _ in range(2):
-            size, shift, more = 0, 0, True
+            size = 0
+            shift = 0
+            more = True
             while more:
                 byte = head[at]
                 size |= (byte & 127) << shift
-                shift, at, more = shift + 7, at + 1, bool(byte & 128)
+                shift = shift + 7
+                at = at + 1
+                more = bool(byte & 128)
             sizes.append(size)
     except IndexError as error:
         raise MalformedPack("bad delta") from error
@@ -155,7 +165,9 @@ def _scan(pack: bytes, object_format: ObjectFormat, inflated_bytes_max: int) -> 
     magic, _version, count = _HEADER.unpack_from(pack)
     if magic != b"PACK":
         raise MalformedPack("no pack")
-    total, at, parents = 0, _HEADER.size, dict[Oid, tuple[Oid, ...]]()
+    total = 0
+    at = _HEADER.size
+    parents = dict[Oid, tuple[Oid, ...]]()
     for _ in range(count):
         entry = entry_at(pack, at, object_format)
         total += entry.size
@@ -174,7 +186,8 @@ def _scan(pack: bytes, object_format: ObjectFormat, inflated_bytes_max: int) -> 
 
 def _parents(commit: bytes, object_format: ObjectFormat) -> Parents:
     """Parses a commit's parents. Like git, it reads only the parent lines that directly follow the tree line."""
-    oid, found = object_format.oid_of(b"commit", commit), _PARENTS.match(commit)
+    oid = object_format.oid_of(b"commit", commit)
+    found = _PARENTS.match(commit)
     return {oid: tuple(map(Oid, found[1].decode().split()[1::2]))} if found else {}
 
 
@@ -186,7 +199,9 @@ def _bound(total: int, most: int) -> None:
 def _inflate(pack: bytes, entry: PackEntry) -> tuple[bytes, int]:
     """Inflates the entry one chunk at a time. Returns the first chunk and the offset of the next entry."""
     stream = zlib.decompressobj()
-    rest, head, size = pack[entry.data_at :], b"", 0
+    rest = pack[entry.data_at :]
+    head = b""
+    size = 0
     while not stream.eof:
         out = stream.decompress(rest, _CHUNK_BYTES)
         rest = stream.unconsumed_tail
@@ -212,7 +227,8 @@ def describe_small(name: str, pack: bytes, index: bytes) -> PackRef:
 
 
 def _sha256(path: Path) -> tuple[Digest, int]:
-    digest, size = sha256(), 0
+    digest = sha256()
+    size = 0
     for piece in _pieces(path):
         digest.update(piece)
         size += len(piece)
@@ -246,7 +262,11 @@ class _Sums:
 
 def _sums(pieces: Iterable[bytes], object_format: ObjectFormat) -> _Sums:
     hash_bytes = object_format.oid_bytes
-    whole, body, size, head, tail = sha256(), object_format.hasher(), 0, b"", b""
+    whole = sha256()
+    body = object_format.hasher()
+    size = 0
+    head = b""
+    tail = b""
     for piece in pieces:
         whole.update(piece)
         size += len(piece)
@@ -265,7 +285,8 @@ def _pieces(path: Path) -> Iterator[bytes]:
 
 
 def _verify(ref: PackRef, pack_pieces: Iterable[bytes], index_pieces: Iterable[bytes]) -> None:
-    pack, index = _sums(pack_pieces, ref.object_format), _sums(index_pieces, ref.object_format)
+    pack = _sums(pack_pieces, ref.object_format)
+    index = _sums(index_pieces, ref.object_format)
     hash_bytes = ref.object_format.oid_bytes
     for what, found, wanted in (
         ("pack", pack, (ref.size_bytes, ref.sha256)),
@@ -294,7 +315,8 @@ class Pack:
     def __init__(self, base: str | Path, object_format: ObjectFormat) -> None:
         """``base`` is the path without ``.pack`` or ``.idx``."""
         self._base = base
-        self._format, self._oid_bytes = object_format, object_format.oid_bytes
+        self._format = object_format
+        self._oid_bytes = object_format.oid_bytes
         self._pack: int | None = None
         self._index = _open(base, ".idx")
         try:
@@ -313,7 +335,8 @@ class Pack:
     def offset(self, oid: Oid) -> int | None:
         """The object's offset in the pack, or ``None``."""
         wanted = bytes.fromhex(oid)
-        low, high = self._before[wanted[0]], self._before[wanted[0] + 1]
+        low = self._before[wanted[0]]
+        high = self._before[wanted[0] + 1]
         while low < high:
             middle = (low + high) // 2
             name = _exactly(self._index, _NAMES_AT + middle * self._oid_bytes, self._oid_bytes)
@@ -324,7 +347,8 @@ class Pack:
 
     def names(self, first: int, end: int) -> bytes:
         """Returns the concatenated object names whose first byte is in ``range(first, end)``."""
-        low, high = self._before[first], self._before[min(end, 256)]
+        low = self._before[first]
+        high = self._before[min(end, 256)]
         return _exactly(self._index, _NAMES_AT + low * self._oid_bytes, (high - low) * self._oid_bytes)
 
     def _offset(self, number: int) -> int:
@@ -358,7 +382,8 @@ class Pack:
 
     def _text(self, at: int | None) -> bytes:
         """Returns the content of a small object, with its deltas applied."""
-        deltas, left = list[bytes](), TAG_BYTES_MAX
+        deltas = list[bytes]()
+        left = TAG_BYTES_MAX
         while at is not None:
             entry = self._entry(at)
             if entry.size > left:
@@ -372,7 +397,9 @@ class Pack:
         raise MalformedPack("not here")
 
     def _inflated(self, entry: PackEntry) -> bytes:
-        stream, text, at = zlib.decompressobj(), b"", entry.data_at
+        stream = zlib.decompressobj()
+        text = b""
+        at = entry.data_at
         try:
             while not stream.eof and len(text) <= entry.size and (piece := os.pread(self._data, _PIECE_BYTES, at)):
                 text += stream.decompress(piece, entry.size + 1 - len(text))

@@ -52,7 +52,8 @@ def next_piece(
 ) -> NextPiece:
     """Implements ``Repacker.next_piece``. Assumes that a repository has every object that is reachable from its commits."""
     scratch.borrow(source)
-    alternates, held = scratch.folder / "info" / "alternates", set[Oid]()
+    alternates = scratch.folder / "info" / "alternates"
+    held = set[Oid]()
     of_source = alternates.read_bytes()
     name_alternate(str(scratch.folder), target)
     of_target = alternates.read_bytes()
@@ -81,10 +82,12 @@ def next_piece(
 
 def _sampled(output: IO[bytes]) -> list[Oid]:
     """Returns evenly spaced lines of the output, beginning with the first line."""
-    samples, stride = list[Oid](), 1
+    samples = list[Oid]()
+    stride = 1
     for number, line in enumerate(output):
         if number % stride == 0:
             samples.append(Oid(line.decode("ascii").strip()))
         if len(samples) > SAMPLES_MAX:
-            samples, stride = samples[::2], 2 * stride
+            samples = samples[::2]
+            stride = 2 * stride
     return samples

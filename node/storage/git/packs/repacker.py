@@ -39,7 +39,8 @@ T = TypeVar("T")
 
 _SUFFIXES = (".pack", ".idx")
 
-NICE, REPORT_NICE = 19, 5
+NICE = 19
+REPORT_NICE = 5
 NAMES_AT_ONCE = 20_000
 """Roughly how many object names are held in memory at once."""
 
@@ -111,7 +112,8 @@ class DiskRepacker:
         return await self._in_turn(every[0].object_format, search) if every else set()
 
     async def named_in(self, name: str, packs: Sequence[PackRef]) -> set[Digest]:
-        named, larger = set[Digest](), list[Path]()
+        named = set[Digest]()
+        larger = list[Path]()
 
         def read_tiny() -> None:
             for pack in packs:
@@ -160,7 +162,8 @@ class DiskRepacker:
 
     async def make_bitmap(self, register: Register) -> None:
         def make(scratch: ScratchRepository) -> None:
-            folder, packs = self._repositories.locations.need(register.name), register.needs(0).packs
+            folder = self._repositories.locations.need(register.name)
+            packs = register.needs(0).packs
             _bases(folder, packs)  # verify the pack indexes first: the bitmap would inherit a damaged index's errors
             files = make_bitmap(scratch, folder, packs, {ref.oid for ref in register.refs.resident.values()})
             self._repositories.indexes.adopt_index(register.name, files, packs)
@@ -178,7 +181,8 @@ class DiskRepacker:
         staged: list[PackRef] = []
 
         def make(scratch: ScratchRepository) -> PackRef:
-            repository, linked = self._repositories.locations.need(name), scratch.folder / "pack"
+            repository = self._repositories.locations.need(name)
+            linked = scratch.folder / "pack"
             for pack, suffix in product(packs, _SUFFIXES):
                 os.link(pack_base(repository, pack) + suffix, linked / f"{pack.name}{suffix}")
             for pack in packs:
@@ -271,7 +275,8 @@ def make_bitmap(scratch: ScratchRepository, repository: Path, packs: Sequence[Pa
     The packs must contain every object reachable from ``tips``. The bitmap is named after the index's checksum, so git never
     pairs it with another index. Only ``upload-pack`` reads it, and the client verifies the objects that it receives.
     """
-    source, linked = repository / "objects" / "pack", scratch.folder / "pack"
+    source = repository / "objects" / "pack"
+    linked = scratch.folder / "pack"
     names = {pack.name for pack in packs}
     _link(source, linked, names)
     with suppress(FileNotFoundError):  # git reuses the previous bitmap, and need not walk that history again

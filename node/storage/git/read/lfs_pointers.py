@@ -27,7 +27,8 @@ def in_tiny(pack: bytes, object_format: ObjectFormat) -> dict[Oid, Digest] | Non
 def in_scratch_packs(scratch: ScratchRepository) -> dict[Oid, Digest]:
     """Finds the pointers in all packs of the scratch repository, including unreachable pointers."""
     listing = ["cat-file", "--batch-all-objects", "--unordered", "--buffer", "--batch-check"]
-    small, found = scratch.read(listing, _small_blobs), dict[Oid, Digest]()
+    small = scratch.read(listing, _small_blobs)
+    found = dict[Oid, Digest]()
     for first in range(0, len(small), BLOBS_AT_ONCE):
         oids = small[first : first + BLOBS_AT_ONCE]
         output = scratch.output(["cat-file", "--buffer", "--batch=%(objectsize)"], oids)

@@ -164,7 +164,8 @@ async def _streamed(git: Git, spawn: Callable[[], Spawned], request: bytes, held
 
 def _failure(code: int, errors: str, held: bytes) -> FetchFailed:
     """Decides whether the client or the node caused a failure (W1). upload-pack exits with ``DIED`` on an invalid request."""
-    said, answer = error_line(errors) or f"git upload-pack failed ({code})", held if _says_why(held) else b""
+    said = error_line(errors) or f"git upload-pack failed ({code})"
+    answer = held if _says_why(held) else b""
     return (FetchRefused if code == DIED and not _OURS.match(errors) else FetchFailed)(said, answer)
 
 

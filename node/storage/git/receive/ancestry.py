@@ -11,7 +11,8 @@ from node.storage.git.receive.index_pack import objects_of
 
 def leads_to(parents: Parents, old: Oid, new: Oid) -> bool:
     """Whether the pushed commits alone prove a fast-forward. They usually do; otherwise the caller must use ``descends``."""
-    seen, left = {new}, [new]
+    seen = {new}
+    left = [new]
     while left:
         found = set(parents.get(left.pop(), ())) - seen
         if old in found:

@@ -155,11 +155,14 @@ class IndexPack:
     def index(self, pack: bytes) -> Indexed:
         """Feeds git a whole pack and returns its ``verdict``. Avoids ``Popen.communicate``, which sleeps until git exits."""
         assert self._spawned is not None
-        stdin, stdout = self._spawned.process.stdin, self._spawned.process.stdout
+        stdin = self._spawned.process.stdin
+        stdout = self._spawned.process.stdout
         assert stdin is not None
         assert stdout is not None
         os.set_blocking(stdin.fileno(), False)
-        pipes, output, give_up_at = select.poll(), b"", time.monotonic() + self.timeout_s
+        pipes = select.poll()
+        output = b""
+        give_up_at = time.monotonic() + self.timeout_s
         pipes.register(stdin, select.POLLOUT)
         pipes.register(stdout, select.POLLIN)
         while not self._interrupted and time.monotonic() < give_up_at:
@@ -220,7 +223,8 @@ class IndexPack:
 def written(folder: str, name: str) -> Indexed:
     """Describes the pack that git wrote to this object directory. Raises ``ValueError`` or ``MalformedPack`` if it is gone."""
     base = f"{folder}/pack/{name}"
-    pack, index = f"{base}.pack", f"{base}.idx"
+    pack = f"{base}.pack"
+    index = f"{base}.idx"
     Pack(base, ObjectFormat.of(name.removeprefix("pack-"))).close()  # raises if the pack has no index
     if os.path.getsize(pack) + os.path.getsize(index) > INLINE_PACK_BYTES_MAX:
         return Indexed(folder, describe(name, Path(pack), Path(index)), None)

@@ -67,7 +67,8 @@ class PackValidator:
             self._expire(waiting)
 
     async def _by(self, process: IndexPack, pack: bytes, repository: Path) -> Indexed | None:
-        threads, indexed = self._git.threads, None
+        threads = self._git.threads
+        indexed = None
         job = threads.finish(self._job, process, pack, repository)
         job.hurry = process.interrupt
         try:

@@ -160,7 +160,8 @@ class Intake:
 
     async def _streamed(self, head: bytes, rest: AsyncIterator[bytes]) -> Indexed:
         """Indexes a large pack. If git runs out of memory while using several threads, retries with a single thread."""
-        threads, folder = self.shared.threads, f"{self.shared.quarantine}/{self._txn}"
+        threads = self.shared.threads
+        folder = f"{self.shared.quarantine}/{self._txn}"
         index_pack = IndexPack(self.shared.git, folder, self.object_format, INDEX_THREADS, self._source_bytes)
         try:
             try:
@@ -188,7 +189,9 @@ class Intake:
 
     async def _feed(self, process: GitProcess, head: bytes, rest: AsyncIterator[bytes]) -> None:
         """Streams the pack to git. git stops reading only after an error, in which case the rest of the pack is ignored."""
-        fed, looked, began_at = len(head), 0, time.monotonic()
+        fed = len(head)
+        looked = 0
+        began_at = time.monotonic()
         going = await process.feed(head)
         async for chunk in rest:
             fed += len(chunk)
@@ -263,7 +266,8 @@ class ReceivedObjects:
         return Path(self._folder, "pack", self.packs[0].name) if self._folder else self._shared.stage.base(self.packs[0])
 
     async def pointers(self, *, with_git: bool = True) -> Mapping[Oid, Digest]:
-        shared, source = self._shared, self._source
+        shared = self._shared
+        source = self._source
         if source is None:
             return {}
         if (
@@ -289,7 +293,8 @@ class ReceivedObjects:
         return await self._shared.threads.run(find)
 
     async def complete(self, tips: Collection[Oid], refs: RefTable) -> None:
-        shared, before = self._shared, self._folder
+        shared = self._shared
+        before = self._folder
         if tips and shared.spare_bytes() <= 0:
             raise DiskFull("disk full")
         source = self._source
@@ -321,7 +326,8 @@ class ReceivedObjects:
             self._shared.stage.adopt(Path(self._folder, "pack"), pack)
 
     async def discard(self) -> None:
-        folder, self._folder = self._folder, None
+        folder = self._folder
+        self._folder = None
         if folder is not None:
             await self._shared.threads.finish(remove, folder)
 
@@ -332,7 +338,8 @@ class ReceivedObjects:
         self, kind: type[BaseException] | None, value: BaseException | None, trace: TracebackType | None
     ) -> None:
         """Removes the quarantine in the background. Files that cannot be removed now are removed at the next start."""
-        folder, self._folder = self._folder, None
+        folder = self._folder
+        self._folder = None
         if folder is not None:
             self._shared.threads.submit(remove, folder)
         if self._intake.small:

@@ -48,7 +48,8 @@ class SmallPack:
             or object_format.hasher(body).digest() != pack[len(body) :]
         ):
             raise MalformedPack("not a valid small pack")
-        at, deltas = 12, []
+        at = 12
+        deltas = []
         for _ in range(count):
             entry = entry_at(body, at, object_format)
             content, end = self._inflate(entry)
@@ -90,7 +91,8 @@ class SmallPack:
         name = bytes.fromhex(self._format.oid_of(_WORDS[found.kind], found.content))
         if name in self.objects:
             raise MalformedPack("an object appears twice")
-        self.objects[name], self._names[at] = found, name
+        self.objects[name] = found
+        self._names[at] = name
 
     def _spend(self, size: int) -> None:
         self._left -= size
@@ -112,13 +114,16 @@ def _patched(source: bytes, delta: bytes, steps: Iterator[int]) -> bytes:
     made = bytearray()
     try:
         for _ in steps:
-            instruction, at = delta[at], at + 1
+            instruction = delta[at]
+            at = at + 1
             if instruction & 128:
                 numbers = 0
                 for place in range(7):
                     if instruction >> place & 1:
-                        numbers, at = numbers | delta[at] << 8 * place, at + 1
-                begin, length = numbers & 0xFFFFFFFF, numbers >> 32 or 0x10000
+                        numbers = numbers | delta[at] << 8 * place
+                        at = at + 1
+                begin = numbers & 0xFFFFFFFF
+                length = numbers >> 32 or 0x10000
                 piece = source[begin : begin + length]
             else:
                 length, piece, at = instruction, delta[at : at + instruction], at + instruction

@@ -39,7 +39,8 @@ FATAL = 128
 """git's exit code after a fatal error. A lower code means that fsck finished and reported its findings."""
 PACKED_HEADER = b"# pack-refs with: peeled fully-peeled sorted "
 _OID = re.compile(OID_PATTERN.encode())
-_ANY, _REACHABLE = b"\tallowAnySHA1InWant = false\n", b"\tallowReachableSHA1InWant = true\n"
+_ANY = b"\tallowAnySHA1InWant = false\n"
+_REACHABLE = b"\tallowReachableSHA1InWant = true\n"
 _OLD_CONFIG = config_of(ObjectFormat.SHA1).replace(_ANY + _REACHABLE, _REACHABLE + _ANY)
 """The configuration that release c5eb477 wrote. It is replaced without being reported as damage."""
 
@@ -67,7 +68,8 @@ def verify_refs(locations: Locations, register: Register) -> list[Finding]:
 def _head_and_config(folder: Path, register: Register) -> Iterator[Finding]:
     if _content(folder / "HEAD") != f"ref: {register.head}\n".encode():
         yield Finding("HEAD", f"it does not point to {register.head}")
-    config, wanted = _content(folder / "config"), config_of(register.object_format)
+    config = _content(folder / "config")
+    wanted = config_of(register.object_format)
     if config == _OLD_CONFIG and register.object_format is ObjectFormat.SHA1:
         _replace_config(folder, wanted)
     elif config != wanted:
@@ -140,7 +142,8 @@ def _packed(folder: Path, object_format: ObjectFormat) -> dict[RefName, Ref] | N
         ref = RefName(name.decode("utf-8", "surrogateescape"))
         if last is not None and name <= last.encode("utf-8", "surrogateescape"):
             return None
-        found[ref], last = Ref(Oid(oid.decode())), ref
+        found[ref] = Ref(Oid(oid.decode()))
+        last = ref
     return found
 
 

@@ -51,8 +51,10 @@ def clear_set_aside(db: sqlite3.Connection, repository: RepoId, aside: SetAside 
 
 def repair_history(db: sqlite3.Connection, entry: HistoryEntry) -> None:
     """Stores the committed change at its version, and its certificate if there is one."""
-    change, position = entry.change, entry.change.position
-    text, proof = to_text(change), to_text(entry.certificate) if entry.certificate else None
+    change = entry.change
+    position = entry.change.position
+    text = to_text(change)
+    proof = to_text(entry.certificate) if entry.certificate else None
     values = (
         position.digest,
         text,

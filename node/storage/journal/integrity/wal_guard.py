@@ -36,7 +36,8 @@ RETRY_PAGES = 1000
 
 _INDEX = struct.Struct("=14xHI4xII8s")
 """The fields of the WAL index header: page size, frame count, checksum of the last frame, and salt."""
-_LOG_HEADER_BYTES, _FRAME_HEADER_BYTES = 32, 24
+_LOG_HEADER_BYTES = 32
+_FRAME_HEADER_BYTES = 24
 _ERASED_BYTES_MAX = _LOG_HEADER_BYTES + _FRAME_HEADER_BYTES + 4096
 """The size of a log that holds only the stamp."""
 
@@ -82,7 +83,8 @@ class WalGuard:
 
     def _is_database_intact(self) -> bool:
         """Checks the file's stamp and size. A partly checkpointed VACUUM can leave the file larger than its header says."""
-        header, size = os.pread(self._database, file_check.HEADER_BYTES, 0), os.fstat(self._database).st_size
+        header = os.pread(self._database, file_check.HEADER_BYTES, 0)
+        size = os.fstat(self._database).st_size
         stamp = file_check.stamp_in(header)
         if (
             len(header) < file_check.HEADER_BYTES
@@ -90,11 +92,13 @@ class WalGuard:
             or size < min(self._size, file_check.size_in(header))
         ):
             return False
-        self._stamp, self._size = stamp, size
+        self._stamp = stamp
+        self._size = size
         return True
 
     def _is_log_intact(self) -> bool:
-        before, now = self._end, self._read_end()
+        before = self._end
+        now = self._read_end()
         if not self._has(before if before.salt == now.salt else now):
             return False
         self._end = now

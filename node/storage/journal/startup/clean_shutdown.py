@@ -25,7 +25,8 @@ def seal(database: Path) -> None:
 def is_sealed(database: Path) -> bool:
     """Returns whether the file is unchanged since ``seal``. Call it before SQLite opens the file."""
     try:
-        stamp, at_ns = file_check.stamp_of(database), database.stat().st_mtime_ns
+        stamp = file_check.stamp_of(database)
+        at_ns = database.stat().st_mtime_ns
     except OSError:
         return False
     return stamp == file_check.CLOSED and at_ns % _SECOND_NS == 0 and not os.path.lexists(f"{database}-wal")

@@ -24,7 +24,8 @@ from node.storage.journal.errors import check_pages, is_full
 from node.storage.journal.tables import versions
 from node.storage.journal.tables.rows import RegisterRow, read_record_row, row_sum, write_row
 
-OLD_FORMAT, NEW_FORMAT = 4, 10
+OLD_FORMAT = 4
+NEW_FORMAT = 10
 OLD_SCHEMA_SUM = 2770846579119151411
 """The checksum of ``sqlite_schema`` in format 4."""
 COPY_NAME = "format-4.sqlite"
@@ -94,7 +95,8 @@ def _old_identity(db: sqlite3.Connection) -> tuple[object, ...] | None:
     if row is None:
         return None
     _, number, *identity, checksum = row
-    says_old, sums_as_old = number == OLD_FORMAT, row_sum("identity", OLD_FORMAT, *identity) == checksum
+    says_old = number == OLD_FORMAT
+    sums_as_old = row_sum("identity", OLD_FORMAT, *identity) == checksum
     if says_old != sums_as_old:
         raise JournalDamaged(None, DamagedPart.DATABASE, "the node identity does not match its checksum")
     return tuple(identity) if says_old else None

@@ -85,7 +85,8 @@ def _setting(config_path: Path, name: str) -> str:
 
 def _prepend(path: Path, line: str) -> None:
     """Prepends a line. Preserves the file's owner and mode, because the file may contain the broker's password."""
-    status, temporary = path.stat(), path.with_name(f"{path.name}.new")
+    status = path.stat()
+    temporary = path.with_name(f"{path.name}.new")
     try:
         temporary.touch(mode=0o600)
         temporary.write_bytes((line + read_text(path)).encode())

@@ -26,7 +26,8 @@ async def reopen_journal(old: SqliteJournal, open_: Open, say: Callable[[str], N
     told = ""
     while True:
         await asyncio.sleep(PAUSE_S)
-        wants, fault = await asyncio.to_thread(old.path_guard.obstacle), False
+        wants = await asyncio.to_thread(old.path_guard.obstacle)
+        fault = False
         if not wants:
             lost = await asyncio.to_thread(lambda: old.lost)
             try:

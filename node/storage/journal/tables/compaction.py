@@ -62,7 +62,8 @@ def _due(db: sqlite3.Connection, repository: RepoId, before_ms: int) -> list[His
     """Returns the oldest uncompressed rows, once they are old enough. They must fill a block, unless a gap follows them."""
     (newest,) = db.execute("SELECT COALESCE(MAX(sequence), 0) FROM history").fetchone()
     due: list[HistoryRow] = []
-    size_bytes, settled = 0, _settled(db, repository)
+    size_bytes = 0
+    settled = _settled(db, repository)
     with closing(versions.plain(db, repository, 0, versions.HIGHEST)) as rows:
         for row in rows:
             size_bytes += row.text_bytes

@@ -156,7 +156,8 @@ class SqliteEpochs:
         """Sets the functions that run writes and reads on the journal's own threads. The ``dropping`` callback runs before a
         repository's rows are deleted."""
         self._dropping = dropping
-        self._submit, self._submit_unhurried = submit, submit_unhurried
+        self._submit = submit
+        self._submit_unhurried = submit_unhurried
         self._run = run
 
     @property
@@ -239,7 +240,8 @@ class SqliteEpochs:
     def committed(self, db: sqlite3.Connection) -> None:
         """Called when a transaction is durable, before its callers are woken."""
         if self._written:
-            self.epoch, self._written = read_epoch(db, self._journal), False
+            self.epoch = read_epoch(db, self._journal)
+            self._written = False
 
     async def forget(self, repository: RepoId) -> None:
         await self._submit(lambda db: self._forget(db, repository))
@@ -307,7 +309,8 @@ def _read_named(db: sqlite3.Connection, repositories: Sequence[RepoId], members:
 
 
 def _held(row: RegisterRow, accepted: str | None, members: VoterSet) -> HeldRecord:
-    record, moved = record_of(row, accepted), departure(row)
+    record = record_of(row, accepted)
+    moved = departure(row)
     voters = read_voters(row.voters) if row.voters is not None else members
     committed = moved.committed if moved else record.committed
     return HeldRecord(RepoId(row.repository), voters, record.promised, record.accepted, committed, bool(row.aside))

@@ -36,7 +36,8 @@ def _lacking(db: sqlite3.Connection, summaries: Sequence[Summary]) -> list[Summa
     own = {key: (version, digest) for key, version, digest in db.execute(query, [each.repository for each in summaries])}
 
     def has(summary: Summary) -> bool:
-        here, there = own.get(summary.repository), summary.position
+        here = own.get(summary.repository)
+        there = summary.position
         return here is not None and (here[0] > there.version or here == (there.version, there.digest))
 
     return [summary for summary in summaries if not has(summary)]

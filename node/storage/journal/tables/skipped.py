@@ -32,7 +32,8 @@ def fill(db: sqlite3.Connection, repository: RepoId, entries: Sequence[HistoryEn
     """Backfills ``entries`` if they connect to the first change after the gap. They get negative sequence numbers,
     so that peers and users do not see them as new changes."""
     row, _ = read_row(db, repository)
-    first, last = entries[0].change.position.version, entries[-1].change.position
+    first = entries[0].change.position.version
+    last = entries[-1].change.position
     if row is None or last.version + 1 != row.skipped.stop or first not in row.skipped:
         return
     if db.execute(_BASE, (repository, row.skipped.stop)).fetchone() != (last.digest,):

@@ -56,7 +56,9 @@ class Totals(NamedTuple):
         """Returns the totals with ``rows`` added, or removed if ``sign`` is -1. Raises ``JournalDamaged``."""
         count, checksum, total = self
         for row in rows:
-            count, checksum, total = count + sign, checksum ^ row[3], total + sign * entry_hash(row[0], _verified(row))
+            count = count + sign
+            checksum = checksum ^ row[3]
+            total = total + sign * entry_hash(row[0], _verified(row))
         return Totals(count, checksum, total % MODULUS)
 
 
@@ -93,7 +95,8 @@ class Moment:
         for neighbour in (neighbours := self._list.query(_NEIGHBOURS, absent)):
             self._list.verified(neighbour)
         if names := [each[0] for each in neighbours]:
-            below, above = (each for each in names if each < absent), (each for each in names if each > absent)
+            below = (each for each in names if each < absent)
+            above = (each for each in names if each > absent)
             self._gap = next(below, ""), next(above, ON_DISK_BEFORE)
 
     def forget_gap(self) -> None:

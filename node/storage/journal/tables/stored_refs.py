@@ -44,12 +44,17 @@ class StoredRefs(RefTable):
 
     def __init__(self, resident: RefTable, rows: Rows, differing: dict[RefName, Ref | None], count: int, total: int) -> None:
         """``count`` and ``total`` are the repository list's contribution to ``Table.count`` and ``Table.sum``."""
-        self._resident, self._rows, self._differing, self._listed = resident, rows, differing, (count, total)
+        self._resident = resident
+        self._rows = rows
+        self._differing = differing
+        self._listed = (count, total)
         self._remembered: dict[RefName, Ref | None] = {}
         """Caches the refs read by ``changed``, so that committing a change after the vote needs no further read."""
         self._paused: dict[int, Iterator[tuple[RefName, Ref]]] = {}
         """The suspended iterators of earlier ``part`` calls, keyed by position."""
-        self.count, self.sum, self.branches = resident.count + count, (resident.sum + total) % MODULUS, resident.branches
+        self.count = resident.count + count
+        self.sum = (resident.sum + total) % MODULUS
+        self.branches = resident.branches
         self.folders = _Folders(resident, rows, differing)
 
     @property
@@ -69,16 +74,20 @@ class StoredRefs(RefTable):
         if not changes:
             return self
         listed = {name: ref for name, ref in changes.items() if stays_on_disk(name)}
-        known, (count, total) = self._remembered, self._listed
+        known = self._remembered
+        count, total = self._listed
         before = {name: known[name] if name in known else self.get(name) for name in listed}
         self._remembered = before if len(known) > REMEMBERED_MAX else known | before
         for name, new in listed.items():
             if (old := before[name]) is not None:
-                count, total = count - 1, total - entry_hash(name, old)
+                count = count - 1
+                total = total - entry_hash(name, old)
             if new is not None:
-                count, total = count + 1, total + entry_hash(name, new)
+                count = count + 1
+                total = total + entry_hash(name, new)
         resident = self._resident.changed({name: ref for name, ref in changes.items() if name not in listed})
-        rows, differing = self._rows, self._differing | listed
+        rows = self._rows
+        differing = self._differing | listed
         with suppress(ListUnreadable):  # rebasing is optional, as the old rows yield the same refs
             rows, differing = _rebased(rows, differing)
         return type(self)(resident, rows, differing, count, total % MODULUS)
@@ -149,7 +158,9 @@ class _Folders(Table[RefName, int]):
     __slots__ = ("_differing", "_names", "_resident", "_rows")
 
     def __init__(self, resident: RefTable, rows: Rows, differing: Mapping[RefName, Ref | None]) -> None:
-        self._resident, self._rows, self._differing = resident, rows, differing
+        self._resident = resident
+        self._rows = rows
+        self._differing = differing
         self._names: list[RefName] | None = None
         """The differing tags in order. Searching them all for each new ref would make a large change quadratic."""
 

@@ -23,7 +23,8 @@ class SqliteTree:
     """Implements ``ports.Tree``."""
 
     def __init__(self, submit: Submit, submit_unhurried: Submit, run: Run) -> None:
-        self._submit, self._submit_unhurried = submit, submit_unhurried
+        self._submit = submit
+        self._submit_unhurried = submit_unhurried
         self._run = run
         self._damaged = self._behind = self.per_peer = False
 
@@ -32,7 +33,8 @@ class SqliteTree:
 
     async def grow(self, limit: int) -> str | None:
         """A routine update shares the sync of another write. Further pages do not wait for one."""
-        anew, submit = self._damaged, self._submit if self._behind else self._submit_unhurried
+        anew = self._damaged
+        submit = self._submit if self._behind else self._submit_unhurried
         try:
             root: str | None = await submit(lambda db: _grow(db, limit, anew=anew, per_peer=self.per_peer))
         except ValueError as error:

@@ -24,7 +24,8 @@ class Unrestored(Set[RepoId]):
 
     def __init__(self, rows: int, read: Callable[..., list[Any]], fail: Callable[[str], None]) -> None:
         self.rows = rows
-        self._read, self._fail = read, fail
+        self._read = read
+        self._fail = fail
 
     def __len__(self) -> int:
         return self.rows

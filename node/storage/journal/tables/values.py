@@ -146,7 +146,8 @@ def store_change(db: sqlite3.Connection, row: RegisterRow, change: Change, seque
 
 
 def _voters_after(row: RegisterRow, change: Change) -> str:
-    (request, *_), before = change.requests, row.voters or ""
+    request, *_ = change.requests
+    before = row.voters or ""
     voters = request.handover.new if request.handover else change.voters or read_voters(before)
     extras = read_extras(before)
     kept_format = None if change.kind is ChangeKind.CREATE else extras.chosen_format

@@ -81,7 +81,8 @@ class _Rewriter(HTMLParser):
         return "".join(self._html)
 
     def handle_starttag(self, tag: str, attrs: list[tuple[str, str | None]]) -> None:
-        given, shown = {name: value or "" for name, value in attrs}, _RENAMED.get(tag, tag)
+        given = {name: value or "" for name, value in attrs}
+        shown = _RENAMED.get(tag, tag)
         if shown in self._open:
             self._open[shown] += 1
         for name in (given.pop("id", ""), given.get("name", "") if tag == "a" else ""):
@@ -106,7 +107,8 @@ class _Rewriter(HTMLParser):
         if self._open.get(shown):
             self._open[shown] -= 1
         if tag in HEADINGS and self._heading is not None:
-            (at, given, words), self._heading = self._heading, None
+            at, given, words = self._heading
+            self._heading = None
             self._level = min(int(shown[1]), self._level + 1)
             level = {} if shown == f"h{self._level}" else {"aria-level": str(self._level)}
             self._html[at] = _tag(shown, given | self._new_id(self._slug("".join(words))) | level)
@@ -136,7 +138,8 @@ class _Rewriter(HTMLParser):
         return f"{slug}-{count}" if count else slug
 
     def _image(self, given: dict[str, str]) -> str:
-        source, alt = self._targets.address(given.get("src", ""), "raw"), given.get("alt", "")
+        source = self._targets.address(given.get("src", ""), "raw")
+        alt = given.get("alt", "")
         if given.get("src", "").endswith("#gh-dark-mode-only"):  # show only the image's light-mode variant
             return ""
         if source.startswith("/"):

@@ -163,7 +163,8 @@ def test_a_chunked_push_is_accepted(server: Server) -> None:
 
 def test_atomic_push_fails_as_a_whole_when_one_ref_is_refused(filled: Server) -> None:
     work = filled.folder / "work"
-    before, transactions = filled.refs(), filled.service.transactions
+    before = filled.refs()
+    transactions = filled.service.transactions
     ran = filled.git("push", "--atomic", "origin", "main:refs/heads/good", "main:refs/changes/1", cwd=work, ok=False)
     assert "[remote rejected] main -> good (atomic push failure)" in ran.err
     assert "main -> refs/changes/1 (refs/changes/ cannot be written: it belongs to another server's code review)" in ran.err

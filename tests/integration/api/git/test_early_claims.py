@@ -19,7 +19,8 @@ async def test_only_a_client_that_may_push_makes_a_node_claim_early(tmp_path):
             return answer.status
 
     async with forwarding_site(tmp_path) as site:
-        ada, bob = await site.account("ada"), await site.account("bob")
+        ada = await site.account("ada")
+        bob = await site.account("bob")
         await site.edit({"acme": {"kind": "group", "members": {"ada": "write", "bob": "read"}}})
         await site.create(str(WEB), {"README.md": "hello\n"})
         replicas = {}
@@ -27,7 +28,8 @@ async def test_only_a_client_that_may_push_makes_a_node_claim_early(tmp_path):
             register = await site.cluster[node].service.reads.read(WEB, Consistency.LINEARIZABLE)
             replicas[node] = insides.replicas(site.cluster[node].runtime).peek(register.repository)
         node, replica = next(each for each in replicas.items() if each[1].coordinator.state is State.IDLE)
-        announced, feed = [], replica.expect_push
+        announced = []
+        feed = replica.expect_push
         replica.expect_push = lambda: (announced.append(True), feed())
 
         assert await ask_for_refs("upload", ada.token) == 200

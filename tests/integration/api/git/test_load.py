@@ -58,7 +58,8 @@ def foreign(tmp_path: Path) -> Iterator[tuple[Server, psutil.Process]]:
 @contextmanager
 def peak_of(process: psutil.Process) -> Iterator[list[int]]:
     """Records the process's peak resident memory while the block runs."""
-    peak, done = [process.memory_info().rss], threading.Event()
+    peak = [process.memory_info().rss]
+    done = threading.Event()
 
     def sample() -> None:
         while not done.wait(0.02):

@@ -38,7 +38,9 @@ async def test_git_shows_the_new_url_only_to_users_with_read_access(tmp_path):
     need("ssh")
     async with ssh_site(tmp_path) as here, serving(tmp_path, Limits(), here.site.apps[A]) as front:
         committed(await Client(here.site.cluster).rename("ada/web", "ada/shop"))
-        edits, host, clone = here.site.service.edits, f"127.0.0.1:{front.port}", tmp_path / "clone"
+        edits = here.site.service.edits
+        host = f"127.0.0.1:{front.port}"
+        clone = tmp_path / "clone"
         ada, bob = [
             (await edits.create_token(OPERATOR, TokenRequest(name, "t", "write", None, False))).secret
             for name in ("ada", "bob")

@@ -23,7 +23,8 @@ def work(tmp_path: Path) -> Iterator[tuple[Server, Path]]:
         def run(what: Coroutine[Any, Any, Any]) -> None:
             asyncio.run_coroutine_threadsafe(what, server.loop).result(20)
 
-        edit, operator = server.service.edits.edit, Credential(operator=A)
+        edit = server.service.edits.edit
+        operator = Credential(operator=A)
         run(edit(operator, {"ada": user("ada", admin=True), "bob": user("bob")}))
         server.create("alice/project")
         run(edit(operator, {"alice/project": {"grants": {"bob": "write"}}}))

@@ -23,7 +23,8 @@ WEB = "acme/web"
 async def balancer(site, first, then, meanwhile):
     """Sends connections to ``first``. In the place of the first push report, it runs ``meanwhile``, closes the connection,
     and from then on sends connections to ``then``. Yields its port and the dropped answers."""
-    dropped, tasks = [], []
+    dropped = []
+    tasks = []
 
     async def upload(reader, writer):
         with closing(writer), suppress(ConnectionError):

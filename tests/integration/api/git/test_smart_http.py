@@ -233,7 +233,8 @@ INVALID_REQUESTS: list[tuple[str, str, list[tuple[str, str]], int]] = [
 
 async def test_an_invalid_request_is_refused_with_a_problem_document(app: SmartHttp, service: GitNode) -> None:
     for method, target, headers, status in INVALID_REQUESTS:
-        answer, case = await ask(app, method, target, headers=headers), f"{method} {target}"
+        answer = await ask(app, method, target, headers=headers)
+        case = f"{method} {target}"
         assert answer.complete, case
         assert (answer.status, answer.headers["content-type"]) == (status, "application/problem+json"), case
         problem = json.loads(answer.body)
@@ -312,7 +313,8 @@ BAD_BODIES: list[tuple[str, tuple[str, str], bytes, list[tuple[str, str]], int]]
 
 async def test_malformed_and_oversized_bodies_are_refused_before_anything_is_started(app: SmartHttp, service: GitNode) -> None:
     for target, content_type, body, headers, status in BAD_BODIES:
-        answer, case = await ask(app, "POST", target, body, [content_type, *headers]), (target, body[:40], headers)
+        answer = await ask(app, "POST", target, body, [content_type, *headers])
+        case = (target, body[:40], headers)
         assert (answer.status, answer.complete) == (status, True), case
         assert set(service.calls) <= {"check", "read"}, case
 

@@ -35,7 +35,8 @@ async def load_balancer(site, certificate, key):
     """Yields the URL of a proxy that connects only to the site's nodes."""
     context = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH)
     context.load_cert_chain(certificate, key)
-    ports, tasks = cycle(urlsplit(site.url(node)).port for node in site.cluster.nodes), set()
+    ports = cycle(urlsplit(site.url(node)).port for node in site.cluster.nodes)
+    tasks = set()
 
     async def copy(reader, writer):
         with suppress(OSError):
@@ -104,7 +105,8 @@ async def test_gh_manages_repositories_deploy_keys_and_releases(tmp_path):
     (home := tmp_path / "home").mkdir()
     certificate, key = certify(tmp_path, timedelta(days=1), HOST)
     async with forwarding_site(tmp_path, public_url=f"https://{HOST}") as here, load_balancer(here, certificate, key) as proxy:
-        gh, accesses = Gh(home, proxy, certificate), [here.cluster[node].service.access for node in here.cluster.nodes]
+        gh = Gh(home, proxy, certificate)
+        accesses = [here.cluster[node].service.access for node in here.cluster.nodes]
 
         async def everywhere(condition):
             await until(lambda: all(condition(each.state) for each in accesses), every_s=0.01)

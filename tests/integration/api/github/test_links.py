@@ -11,7 +11,8 @@ from tests.support.in_process.site import HOST, site
 from tests.support.values.ssh import public_line
 from tests.support.waiting import until
 
-SITE, TARGET = f"http://{HOST}", "https://ci.example.org"
+SITE = f"http://{HOST}"
+TARGET = "https://ci.example.org"
 BRANCH = "topic/a#b"
 
 NOT_OFFERED = re.compile(
@@ -41,7 +42,8 @@ def expanded(template, values):
     """Expands the forms of RFC 6570 that GitHub uses. A variable without a value expands to nothing."""
 
     def expand(found):
-        operator, value = found[1], values.get(found[2])
+        operator = found[1]
+        value = values.get(found[2])
         return "" if value is None else operator.strip("+") + quote(value, safe={"+": "/", "?": "="}.get(operator, ""))
 
     return re.sub(r"\{([+/?]?)([\w,]+)\}", expand, template)
@@ -53,7 +55,9 @@ async def test_every_link_works_unless_its_feature_is_unsupported(tmp_path, monk
     async with site(tmp_path, hook_targets=(TARGET,), public_url=SITE) as here:
         ada = await here.account("ada", admin=True)
         await here.edit({"acme": {"kind": "group", "members": {"ada": "admin"}}})
-        api, taken, client = Api(here, token=ada.token), here.cluster.receiver.taken, here.client(WEB)
+        api = Api(here, token=ada.token)
+        taken = here.cluster.receiver.taken
+        client = here.client(WEB)
         library = await here.create("acme/lib", {"in-library": ""})
         await here.service.hooks.add(OPERATOR, "ci", TARGET, [WEB], "github")
         modules = '[submodule "l"]\npath = lib\nurl = ../lib.git\n[submodule "o"]\npath = other\nurl = https://example.org/o\n'
@@ -96,7 +100,8 @@ async def test_every_link_works_unless_its_feature_is_unsupported(tmp_path, monk
         values = {"branch": BRANCH, "base": "main", "head": "v1", "path": "d/a b", "archive_format": "zipball", "ref": BRANCH}
         values |= {"org": "acme", "name,label": "name=second"}
         sha_of = {"blobs": blob, "git_refs": "tags/v1", "git_tags": tag}
-        bodies, statuses = {}, {}
+        bodies = {}
+        statuses = {}
         for field, template in sorted(set(links_in([answers, events, written, team, membership]))):
             more = {"repository": {"owner": "acme", "repo": "web"}, "user": {"user": "ada"}}.get(field.split("_")[0], {})
             target = expanded(template, values | more | {"sha": sha_of.get(field, tip)}).removeprefix(SITE)

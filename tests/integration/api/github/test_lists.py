@@ -24,7 +24,8 @@ async def test_rest_and_graphql_listings_respect_filters_and_read_permissions(tm
     async with forwarding_site(tmp_path) as here:
         tokens = {name: (await here.account(name)).token for name in ("ada", "bob")}
         await here.edit({"acme": {"kind": "group", "members": {"ada": "admin"}}})
-        ada, bob = Api(here, A, tokens["ada"]), Api(here, A, tokens["bob"])
+        ada = Api(here, A, tokens["ada"])
+        bob = Api(here, A, tokens["bob"])
         await bob("POST", f"{V3}/user/repos", {"name": "shared"})
         await bob("POST", f"{V3}/user/repos", {"name": "open", "private": False})
         await ada("POST", f"{V3}/orgs/acme/repos", {"name": "web", "auto_init": True, "description": "The site"})
@@ -138,7 +139,8 @@ async def check_graphql(here, ada, bob, guest, monkeypatch):
     assert await ask(archive % web["node_id"]) == {"data": {"archiveRepository": {"repository": {"isArchived": True}}}}
 
     # Cookies and saved passwords are not accepted, because another site could make the browser send them.
-    foreign, body = {"origin": "https://example.org"}, {"query": "{viewer{login}}"}
+    foreign = {"origin": "https://example.org"}
+    body = {"query": "{viewer{login}}"}
     token = ada.headers["Authorization"].split()[1]
     await guest("POST", "/api/graphql", body, 401, cookie=f"{COOKIE}={token}", **foreign)
     saved = b64encode(f"ada:{token}".encode()).decode()

@@ -18,7 +18,8 @@ async def test_the_api_handles_unusual_files_and_paths(tmp_path):
             assert (await api("GET", path, status=409)).json["message"] == "Git Repository is empty."
         assert (await api("GET", "contents/", status=404)).json["message"] == "This repository is empty."
         assert await api.get("branches") == []
-        large, modules = b"\xff" * (1024**2 + 1), '[submodule "l"]\npath = lib\nurl = ../lib.git\n'
+        large = b"\xff" * (1024**2 + 1)
+        modules = '[submodule "l"]\npath = lib\nurl = ../lib.git\n'
         more = b"M 120000 inline in\ndata 3\nd/a\nM 120000 inline out\ndata 4\n../x\nM 160000 %b lib\n" % (b"1" * 40)
         content = {"d/a": "ä\r\n", "d/#? %ü": "odd", b"d/\xff": "", "large": large, ".gitmodules": modules}
         tip = await here.commit(WEB, content, more=more)

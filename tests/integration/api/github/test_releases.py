@@ -39,9 +39,11 @@ BINARY = {"accept": "application/octet-stream"}
 @pytest.mark.usefixtures("unpaced_queries")
 async def test_a_release_is_drafted_published_edited_and_deleted(tmp_path):
     async with site(tmp_path) as here:
-        ada, eve = await here.account("ada"), await here.account("eve")
+        ada = await here.account("ada")
+        eve = await here.account("eve")
         await here.edit({"acme": {"kind": "group", "members": {"ada": "write", "eve": "read"}}})
-        api, reader = Api(here, token=ada.token), Api(here, token=eve.token)
+        api = Api(here, token=ada.token)
+        reader = Api(here, token=eve.token)
         tip = await here.create(WEB, {"NEWS": "1"}, protect={"refs/tags/stable/*": {"push": []}})
         assert "There are no releases" in await eve.reads(f"/{WEB}/releases")
         await api("GET", "releases/latest", status=404)
@@ -186,7 +188,8 @@ async def register_of(here):
 
 
 async def test_a_release_and_its_tag_are_one_change_and_a_refusal_changes_nothing(tmp_path, monkeypatch):
-    program, seen = tmp_path / "pre-receive", tmp_path / "seen"
+    program = tmp_path / "pre-receive"
+    seen = tmp_path / "seen"
     program.write_text(f"#!/bin/sh\ncut -d' ' -f3 >{seen}\n! grep -e bad -e heads/main {seen} || [ ! -e {seen}.strict ]\n")
     program.chmod(0o755)
     async with site(tmp_path, pre_receive=program) as here:

@@ -46,7 +46,8 @@ async def test_every_route_that_moves_a_ref_needs_the_statuses(tmp_path):
     async with site(tmp_path) as here:
         rules = {pattern: {"statuses": ["ci"]} for pattern in ("HEAD", "refs/heads/release/*", "refs/tags/v*")}
         first, second = await furnished(here, rules)
-        ada, bob = Api(here, token="ada-all"), Api(here, token="bob-all")
+        ada = Api(here, token="ada-all")
+        bob = Api(here, token="bob-all")
         tag = await ada.create("tags", tag="v2", message="Two", object=second, type="commit")
         blob = (await ada.get("contents/a"))["sha"]
         new_commits = [
@@ -87,7 +88,8 @@ async def test_every_route_that_moves_a_ref_needs_the_statuses(tmp_path):
 async def test_a_branch_that_moves_while_it_is_checked_does_not_become_the_default(tmp_path, monkeypatch):
     async with site(tmp_path) as here:
         _, second = await furnished(here, {"HEAD": {"statuses": ["ci"]}})
-        ada, unmet = Api(here, token="ada-all"), RequiredStatuses.unmet
+        ada = Api(here, token="ada-all")
+        unmet = RequiredStatuses.unmet
         await report(ada, second, ci="success")
 
         async def then_moved(*arguments):
@@ -103,7 +105,9 @@ async def test_a_branch_that_moves_while_it_is_checked_does_not_become_the_defau
 async def test_statuses_are_read_with_a_majority_and_only_where_a_rule_requires_them(tmp_path, monkeypatch):
     async with site(tmp_path, (A, B, C), suspect_after_s=60) as here:
         _, second = await furnished(here, {"HEAD": {"statuses": ["ci"]}})
-        near, far, move = Api(here, A, "bob-all"), Api(here, C, "bob-all"), ("PATCH", "git/refs/heads/main", {"sha": second})
+        near = Api(here, A, "bob-all")
+        far = Api(here, C, "bob-all")
+        move = ("PATCH", "git/refs/heads/main", {"sha": second})
         await report(far, second, ci="success")
         here.cluster.network.rule = lambda _, to, sent: None if to == C and isinstance(sent, Prepare | Commit | Pong) else 0.001
         await report(near, second, ci="failure")
@@ -132,7 +136,8 @@ async def _push_main(service, commit):
 async def test_stock_git_and_the_commands_name_what_is_missing(tmp_path, capsys):
     async with site(tmp_path) as here, terminal(here, capsys) as shell:
         first, second = await furnished(here, {})
-        ada, client = Api(here, token="ada-all"), here.client(WEB)
+        ada = Api(here, token="ada-all")
+        client = here.client(WEB)
 
         async def push(who, *refs, to=WEB):
             return await asyncio.to_thread(git, "-C", client, "push", shell.remote(to, f"{who}-all"), *refs, check=False)
@@ -202,10 +207,12 @@ async def test_an_option_changes_only_the_setting_that_it_names(tmp_path, capsys
 async def test_an_outpost_reads_the_statuses_at_home_and_home_checks_them_again(tmp_path):
     async with world(tmp_path) as w:
         await w.add_outpost()
-        bob, home = await w.clone("bob", w.leader()), Api(w.site, token=w.tokens["ada"])
+        bob = await w.clone("bob", w.leader())
+        home = Api(w.site, token=w.tokens["ada"])
         await w.site.edit({WEB: {"protect": {MAIN: {"statuses": ["ci"]}}}})
         await w.cluster[w.leader()].service.access.refresh()
-        passed, failed = await bob.commit("one"), await bob.commit("two")
+        passed = await bob.commit("one")
+        failed = await bob.commit("two")
         await bob.push("main:topic")
         await w.equal()
         assert "ci is missing" in await bob.push(ok=False)
@@ -228,7 +235,8 @@ async def test_an_outpost_reads_the_statuses_at_home_and_home_checks_them_again(
 @pytest.mark.usefixtures("unpaced_queries")
 async def test_the_pages_set_an_owners_rules_and_show_them_as_inherited(tmp_path):
     async with site(tmp_path) as here:
-        ada, bob = await here.account("ada"), await here.account("bob")
+        ada = await here.account("ada")
+        bob = await here.account("bob")
         await here.edit({"acme": group(ada="admin", bob="write")})
         await here.create(WEB, grants={"bob": "admin"})
         rule = {"do": "protect", "pattern": "HEAD", "statuses": "ci/build, <b>lint", "strict": "yes", "sure": "yes"}

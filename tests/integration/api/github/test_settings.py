@@ -94,7 +94,8 @@ async def test_every_setting_can_be_changed_and_read_back(tmp_path, monkeypatch)
 async def check_refusals(here, ada):
     """A refused request changes nothing, even if other fields of the request are valid."""
     await here.create("acme/taken")
-    before, hook = here.service.access.state.records, {"config": {"url": URL}}
+    before = here.service.access.state.records
+    hook = {"config": {"url": URL}}
     patches = [
         ({"has_wiki": True}, "set has_wiki to false"),
         ({"allow_squash_merge": False}, "set allow_squash_merge to true"),
@@ -179,7 +180,8 @@ async def check_keys(here, ada):
 
 
 async def check_hooks(here, ada, root):
-    taken, sender = here.cluster.receiver.taken, here.cluster[A].runtime.hooks
+    taken = here.cluster.receiver.taken
+    sender = here.cluster[A].runtime.hooks
 
     async def event(secret, *, form=False):
         await until(lambda: taken, every_s=0.01)
@@ -275,7 +277,8 @@ async def check_teams(here, root, ada, eve):
     for number in ("", "-3"):  # the second team reuses the deleted team's slug, but does not inherit its grants
         made = await root.shows("TeamFull", "POST", TEAMS, body, 201)
         team = "/api/v3" + made["url"].partition("/api/v3")[2] if number else f"{TEAMS}/web-team"
-        grant, stored = f"{team}/repos/{WEB}", f"acme-web-team{number}"
+        grant = f"{team}/repos/{WEB}"
+        stored = f"acme-web-team{number}"
         assert (made["slug"], made["repos_count"], await root.get(team)) == ("web-team", 0, made)
         assert [each["slug"] for each in await root.shows("Team", "GET", TEAMS)] == ["qa", "web-team"]
         await root.refuses("POST", TEAMS, body, "unique")

@@ -32,7 +32,8 @@ DAY_MS = 86_400_000
 async def test_commit_statuses_appear_in_the_api_and_on_web_pages(tmp_path, monkeypatch):
     async with site(tmp_path) as here:
         ada = await here.account("ada", admin=True)
-        api, first = Api(here, token=ada.token), await here.create(WEB, {"a": "1"})
+        api = Api(here, token=ada.token)
+        first = await here.create(WEB, {"a": "1"})
         tip = await here.commit(WEB, {"a": "2"}, "Second")
         await here.commit(WEB, {"a": "3"}, branch="fix/status", onto=tip)
         empty = await api.get("commits/main/status?per_page=0")
@@ -107,7 +108,8 @@ async def test_commit_statuses_appear_in_the_api_and_on_web_pages(tmp_path, monk
         with pytest.raises(AccessRefused):
             await push(Command(RELEASES_REF, ZERO_OID, tip), owner)
 
-        modern, path = RepositoryName.parse("acme/modern"), "/api/v3/repos/acme/modern"
+        modern = RepositoryName.parse("acme/modern")
+        path = "/api/v3/repos/acme/modern"
         await here.service.names.create(modern, by=OPERATOR, head=None, key=None, object_format=ObjectFormat.SHA256)
         commit = (await api("PUT", f"{path}/contents/a", file())).json["commit"]["sha"]
         await api("POST", f"{path}/statuses/{commit}", {"state": "success"}, 201)
@@ -141,7 +143,8 @@ async def test_concurrent_writers_on_three_nodes_lose_no_status(tmp_path, monkey
             here.cluster[node].service.metadata.loader._limiter._wait_s = 120.0
 
         async def write(number):
-            api, path = Api(here, (A, B, C)[number % 3]), f"statuses/{commits[number % 2]}"
+            api = Api(here, (A, B, C)[number % 3])
+            path = f"statuses/{commits[number % 2]}"
             return [(await api("POST", path, {"state": each, "context": str(number)})).json for each in ("pending", "success")]
 
         written = [each["id"] for pair in await asyncio.gather(*map(write, range(30))) for each in pair]
@@ -160,7 +163,8 @@ async def test_only_successes_of_commits_without_a_ref_expire_or_are_evicted(tmp
     monkeypatch.setattr(chains, "SLACK_BYTES", 0)
     monkeypatch.setattr(statuses, "_ref_of", lambda commit: f"{STATUSES_PREFIX}00")
     async with site(tmp_path, access="open") as here:
-        api, failed = Api(here), await here.create(WEB, {"a": "0"})
+        api = Api(here)
+        failed = await here.create(WEB, {"a": "0"})
         old, tagged, busy, tip = [await here.commit(WEB, {"a": text}) for text in "1234"]
         tag = await api.create("tags", tag="v1", message="One", object=tagged, type="commit")
         await api.create("refs", ref="refs/tags/v1", sha=tag)
@@ -200,7 +204,9 @@ async def test_a_node_with_a_fast_clock_expires_no_status(tmp_path, monkeypatch)
     monkeypatch.setattr(retention, "HISTORY_MAX", 1)
     monkeypatch.setattr(statuses, "_ref_of", lambda commit: f"{STATUSES_PREFIX}00")
     async with site(tmp_path, (A, B, C), access="open") as here:
-        api, old, tip = Api(here), await here.create(WEB, {"a": "1"}), await here.commit(WEB, {"a": "2"})
+        api = Api(here)
+        old = await here.create(WEB, {"a": "1"})
+        tip = await here.commit(WEB, {"a": "2"})
         await api("POST", f"statuses/{old}", {"state": "success"}, 201)
         here.cluster[A].clock.ahead_ms = 500 * DAY_MS
         for _ in range(6):

@@ -33,7 +33,8 @@ async def version(here):
 
 async def test_invalid_input_is_refused_with_an_explanation(tmp_path):
     async with site(tmp_path, access="open") as here:
-        api, first = Api(here), await here.create(WEB, {"d/a": "1"})
+        api = Api(here)
+        first = await here.create(WEB, {"d/a": "1"})
         other = await here.commit(WEB, {"d/a": "2"}, branch="topic", onto=first)
         await here.commit(WEB, {"d/a": "3"})
         before = await version(here)
@@ -90,7 +91,8 @@ async def test_invalid_input_is_refused_with_an_explanation(tmp_path):
 
 async def test_git_can_check_out_every_commit_created_through_rest(tmp_path):
     async with site(tmp_path, access="open") as here:
-        api, first = Api(here), await here.create(WEB, {"a": "1"})
+        api = Api(here)
+        first = await here.create(WEB, {"a": "1"})
         longest = f"{'x' * 240}/" * 16 + "x" * 239
         for path, mode, content, said in (
             *(
@@ -133,7 +135,8 @@ async def test_git_can_check_out_every_commit_created_through_rest(tmp_path):
         await api("POST", "merges", merge, 201)
 
         await api("GET", "contents/b")  # makes the node write the repository to disk
-        clone, protected = tmp_path / "clone", ("-c", "core.protectHFS=true", "-c", "core.protectNTFS=true")
+        clone = tmp_path / "clone"
+        protected = ("-c", "core.protectHFS=true", "-c", "core.protectNTFS=true")
         git(*protected, "clone", "--quiet", str(here.cluster[A].store.path(WEB)), str(clone))
         assert (git("status", "--short", cwd=clone), (clone / "b").exists()) == (b"", True)
         git("rm", "-rq", ".", cwd=clone)  # pytest's cleanup cannot delete such long paths
@@ -156,7 +159,8 @@ async def test_a_json_body_may_have_a_byte_order_mark_or_be_utf_16(tmp_path):
 
 async def test_the_author_or_committer_defaults_to_the_caller(tmp_path):
     async with site(tmp_path) as here:
-        api, bob = Api(here, token=(await here.account("acme")).token), {"name": "Bob", "email": "bob@example.org"}
+        api = Api(here, token=(await here.account("acme")).token)
+        bob = {"name": "Bob", "email": "bob@example.org"}
         await here.create(WEB)
         for role, of_file, of_commit in (
             ("author", ["Bob", "acme"], ["Bob", "Bob"]),
@@ -169,7 +173,8 @@ async def test_the_author_or_committer_defaults_to_the_caller(tmp_path):
 
 async def test_a_merge_leaves_the_stored_packs_untouched(tmp_path):
     async with site(tmp_path, access="open") as here:
-        api, first = Api(here), await here.create(WEB, {"a": "1\n2\n3\n"})
+        api = Api(here)
+        first = await here.create(WEB, {"a": "1\n2\n3\n"})
         await here.commit(WEB, {"a": "x\n2\n3\n"}, branch="topic", onto=first)
         await api("POST", NATIVE, files({"a": "1\n2\ny\n"}, branch="other", base="main", expected_head=None))
         await api.create("blobs", content="x\n2\ny\n")
@@ -228,7 +233,9 @@ async def test_rest_writes_are_subject_to_the_same_rules_as_pushes(tmp_path):
 
 async def test_an_idempotency_key_creates_one_commit_across_all_nodes(tmp_path, monkeypatch):
     async with site(tmp_path, (A, B, C), access="open") as here:
-        one, two, tip = Api(here), Api(here, B), await here.create(WEB, {"d/e/a": "1"})
+        one = Api(here)
+        two = Api(here, B)
+        tip = await here.create(WEB, {"d/e/a": "1"})
         body = files({"d/e/a": None, "d": "now a file"}, expected_head=tip)
         push = here.service.pushes.push
 
@@ -259,7 +266,8 @@ async def test_an_idempotency_key_still_works_after_the_repository_is_renamed(tm
         await here.edit({"acme": {"kind": "user"}})
         await here.create(WEB)
         token = await here.service.edits.create_token(OPERATOR, TokenRequest(WEB, "ci", "write", 1, False))
-        api, body = Api(here, token=token.secret), files({"a": "1"})
+        api = Api(here, token=token.secret)
+        body = files({"a": "1"})
         first = (await api("POST", NATIVE, body, idempotency_key="k")).json["commit"]
         name = await here.service.access.resolve(NAME, OPERATOR)
         await here.service.names.rename(name, RepositoryName.parse("acme/site"), by=OPERATOR)
@@ -272,7 +280,8 @@ async def test_unreferenced_objects_survive_sweeps_until_they_expire(tmp_path, m
         monkeypatch.setattr(module, name, 0.02)
     monkeypatch.setattr(repacker, "NICE", 0)
     async with site(tmp_path, access="open", replaced_packs_keep_s=0.05) as here:
-        api, tip = Api(here), await here.create(WEB, {"a": "1"})
+        api = Api(here)
+        tip = await here.create(WEB, {"a": "1"})
 
         async def swept():
             async with asyncio.timeout(60):

@@ -36,10 +36,8 @@ class LfsNode:
     async def ask(self, who: str, method: str, path: str, body: Any = b"", *, on: str = "acme/web", **more: str) -> Answer:
         headers = {"Host": "localhost:7", **({"Authorization": f"Bearer {self.tokens.get(who, who)}"} if who else {}), **more}
         if not isinstance(body, bytes):
-            body, headers = (
-                json.dumps(body).encode(),
-                {"Content-Type": "application/vnd.git-lfs+json; charset=utf-8", **headers},
-            )
+            body = json.dumps(body).encode()
+            headers = {"Content-Type": "application/vnd.git-lfs+json; charset=utf-8", **headers}
         return await ask(self.app, method, f"/{on}.git/info/lfs/{path}", body, headers)
 
     async def edit(self, patch: Mapping[str, object]) -> None:
@@ -110,7 +108,8 @@ async def test_knowing_a_hash_gives_no_access_to_files_of_other_repositories(sit
 
 
 async def test_a_ticket_is_limited_to_one_repository_and_one_operation(site: LfsNode, monkeypatch: pytest.MonkeyPatch) -> None:
-    down, up = await site.ticket("ada", "download"), await site.ticket("ada", "upload", "acme/other")
+    down = await site.ticket("ada", "download")
+    up = await site.ticket("ada", "upload", "acme/other")
     assert (await site.ask(down, "GET", f"objects/{OID}")).body == LOGO
     assert (await site.ask(down, "PUT", f"objects/{OID}", LOGO)).status == 403
     assert (await site.ask(up, "GET", f"objects/{OID}")).status == 403

@@ -64,7 +64,8 @@ async def test_all_nodes_report_a_missing_file_until_it_is_uploaded_or_unreferen
 @pytest.mark.slow
 async def test_missing_files_are_reported_until_a_user_marks_them_as_lost(tmp_path: Path, capsys) -> None:
     async with site(tmp_path) as web, terminal(web, capsys) as shell:
-        ada, bob = await web.account("ada"), await web.account("bob")
+        ada = await web.account("ada")
+        bob = await web.account("bob")
         await web.create("ada/old", {"a": pointer(b"a"), "b": pointer(b"b")})
         await web.create(WEB, grants={"bob": "write"})
         pushed = await asyncio.to_thread(git, "push", "-q", "--mirror", shell.remote(WEB), cwd=web.client("ada/old"))
@@ -110,7 +111,8 @@ async def test_the_documented_steps_move_large_files_even_if_an_lfsconfig_is_com
         pytest.skip("git-lfs is not installed")
     async with site(tmp_path) as web, terminal(web, capsys) as shell:
         await web.edit({"ada": {"kind": "user"}})
-        old, new = shell.remote("ada/old"), shell.remote(WEB)
+        old = shell.remote("ada/old")
+        new = shell.remote(WEB)
         settings = f"[lfs]\nurl = {old}/info/lfs\npushurl = {old}/info/lfs\n"
         await web.create("ada/old", {".lfsconfig": settings, ".gitattributes": "a filter=lfs\n", "a": pointer(b"a")})
         register = await web.service.reads.read(RepositoryName.parse("ada/old"), Consistency.LINEARIZABLE)

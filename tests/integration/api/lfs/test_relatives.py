@@ -21,7 +21,9 @@ from tests.support.in_process.site import WebSite, site
 from tests.support.values.git import blob, commit, pack_of, tree
 from tests.support.values.lfs import file_of, pointer
 
-PARENT, FORK, UNRELATED = "ada/web", "bob/web", "ada/other"
+PARENT = "ada/web"
+FORK = "bob/web"
+UNRELATED = "ada/other"
 
 
 class Family:
@@ -29,7 +31,8 @@ class Family:
     whose content is the repository's name."""
 
     def __init__(self, web: WebSite, tokens: dict[str, str]) -> None:
-        self.web, self.tokens = web, tokens
+        self.web = web
+        self.tokens = tokens
 
     async def ask(self, who: str, method: str, name: str, path: str, body: bytes = b""):
         headers = {"Host": "localhost", "Authorization": f"Bearer {self.tokens.get(who, who)}"}
@@ -46,7 +49,8 @@ class Family:
 
     async def push(self, who: str, name: str, content: str, *options: bytes, ref: str = "refs/heads/topic"):
         root = tree((b"100644", b"a", file := blob(pointer(content.encode()))))
-        command, pack = Command(ref, ZERO_OID, (tip := commit(root)).oid), stream(pack_of(file, root, tip))
+        command = Command(ref, ZERO_OID, (tip := commit(root)).oid)
+        pack = stream(pack_of(file, root, tip))
         by = Credential.of(self.tokens[who])
         return await push_to(self.web.service, RepositoryName.parse(name), [command], pack, by=by, options=options)
 
@@ -122,8 +126,11 @@ async def test_a_push_does_not_copy_a_private_file_that_another_user_referenced(
 
 
 async def test_archiving_a_fork_reads_its_parent_only_once(family: Family, monkeypatch: pytest.MonkeyPatch) -> None:
-    service, contents = family.web.service, [b"lost", PARENT.encode(), b"also lost"]
-    register, read, names = await family.register(FORK), service.reads.read, []
+    service = family.web.service
+    contents = [b"lost", PARENT.encode(), b"also lost"]
+    register = await family.register(FORK)
+    read = service.reads.read
+    names = []
     monkeypatch.setattr(service.reads, "read", lambda name, *rest: names.append(name.key) or read(name, *rest))
     with tarfile.open(fileobj=(source := BytesIO()), mode="w") as archive:
         for content in map(pointer, contents):

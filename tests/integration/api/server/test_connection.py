@@ -131,7 +131,8 @@ async def test_headers_and_body_of_a_response_are_sent_in_one_write(server: Serv
     """A single write takes one system call and one packet, and wakes the client only once."""
     client = await server.connect()
     transport = type(client.writer.transport)  # the server uses this class too, so the patch below affects it
-    plain, alone = transport.write, []
+    plain = transport.write
+    alone = []
 
     def write(self: Any, data: Any) -> None:
         alone.extend([data] if bytes(data).startswith(b"HTTP/1.1 ") and bytes(data).endswith(b"\r\n\r\n") else [])
@@ -150,7 +151,8 @@ async def test_a_late_response_does_not_register_a_closed_socket_with_the_event_
     loop = asyncio.get_running_loop()
     ours, theirs = socket.socketpair()
     inner, _ = await loop.create_connection(asyncio.Protocol, sock=ours)
-    number, transport = ours.fileno(), ClientTransport(inner, loop, Limits())
+    number = ours.fileno()
+    transport = ClientTransport(inner, loop, Limits())
     inner.abort()
     transport.cork()
     transport.write(b"head")
@@ -404,10 +406,12 @@ async def test_the_body_timeout_starts_only_when_the_application_reads(tmp_path:
         if scope["type"] == "lifespan":
             return await lifespan(receive, send)
         await asyncio.sleep(1.5)  # simulates a wait in a queue that is much longer than body_stall_s
-        size, more = 0, True
+        size = 0
+        more = True
         while more:
             message = await receive()
-            size, more = size + len(message["body"]), message["more_body"]
+            size = size + len(message["body"])
+            more = message["more_body"]
         await send({"type": "http.response.start", "status": 200, "headers": [(b"content-length", b"6")]})
         await send({"type": "http.response.body", "body": b"%06d" % size})
 
@@ -544,7 +548,8 @@ async def test_draining_finishes_running_requests_and_closes_idle_connections(tm
     service = SlowService()
     app = create_app(service, make_config(tmp_path))
     async with serving(tmp_path, replace(QUICK, keep_alive_s=30, header_timeout_s=30), app=app) as server:
-        busy, idle = await server.connect(), await server.connect()
+        busy = await server.connect()
+        idle = await server.connect()
         await busy.send(b"GET /repos/a/b HTTP/1.1\r\nHost: a\r\n\r\n")
         await asyncio.sleep(0.1)
         began = now()
@@ -556,7 +561,8 @@ async def test_draining_finishes_running_requests_and_closes_idle_connections(tm
 
 async def test_a_draining_server_accepts_peers_until_its_last_client_finishes(tmp_path: Path) -> None:
     """Like a large push, the client's request can finish only after a peer has connected."""
-    begun, fetched = asyncio.Event(), asyncio.Event()
+    begun = asyncio.Event()
+    fetched = asyncio.Event()
 
     async def app(scope: Any, receive: Any, send: Any) -> None:
         if scope["type"] == "lifespan":
@@ -570,7 +576,8 @@ async def test_a_draining_server_accepts_peers_until_its_last_client_finishes(tm
     async def meanwhile(server: Server) -> None:
         await asyncio.sleep(0.3)
         assert (await server.say(b"GET /new HTTP/1.1\r\nHost: a\r\n\r\n"))[0] == 200, "served, and not kept alive"
-        peer, late = await server.connect(), await server.connect()
+        peer = await server.connect()
+        late = await server.connect()
         for _ in range(2):
             await peer.send(b"POST /replicate/download HTTP/1.1\r\nHost: a\r\n\r\n")
             assert (await peer.answer())[0] == 200
@@ -593,7 +600,8 @@ async def test_a_draining_server_accepts_peers_until_its_last_client_finishes(tm
 async def test_a_response_that_outlasts_draining_is_aborted_without_a_traceback(
     tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
-    begun, ended = asyncio.Event(), asyncio.Event()
+    begun = asyncio.Event()
+    ended = asyncio.Event()
 
     async def endless(scope: Any, receive: Any, send: Any) -> None:
         if scope["type"] == "lifespan":
@@ -673,8 +681,11 @@ async def test_the_server_can_be_stopped_immediately_without_draining(tmp_path: 
         await asyncio.Event().wait()
 
     ignore_stalls()
-    config, listener = make_config(tmp_path), listen("127.0.0.1", 0)
-    started, cut, asked = asyncio.Event(), asyncio.Event(), asyncio.Event()
+    config = make_config(tmp_path)
+    listener = listen("127.0.0.1", 0)
+    started = asyncio.Event()
+    cut = asyncio.Event()
+    asked = asyncio.Event()
     port = listener.getsockname()[1]
     task = asyncio.create_task(serve(never, config, sockets=[listener], on_started=started.set, cut=cut))
     async with asyncio.timeout(10):

@@ -89,7 +89,8 @@ async def test_fast_and_slow_clients_get_the_whole_body_and_can_reuse_the_connec
 async def test_a_client_that_stops_reading_is_cut_off_without_affecting_others(
     tmp_path: Path, file: IO[bytes], tls: bool
 ) -> None:
-    sender, answers_ended = Sender(file), asyncio.Semaphore(0)
+    sender = Sender(file)
+    answers_ended = asyncio.Semaphore(0)
 
     async def app(scope, receive, send):
         try:
@@ -98,7 +99,8 @@ async def test_a_client_that_stops_reading_is_cut_off_without_affecting_others(
             answers_ended.release()
 
     async with asyncio.timeout(30), serving(tmp_path, app=app, tls=tls) as server:
-        stuck, other = await slow(server), await server.connect()
+        stuck = await slow(server)
+        other = await server.connect()
         await stuck.send(ASK)
         await asyncio.sleep(0.2)
         await other.send(ASK)

@@ -66,7 +66,9 @@ async def test_a_client_that_never_reads_tls_replies_is_disconnected(tmp_path: P
         def abort(self) -> None:
             self.aborted = True
 
-    incoming, outgoing, transport = ssl.MemoryBIO(), ssl.MemoryBIO(), Full()
+    incoming = ssl.MemoryBIO()
+    outgoing = ssl.MemoryBIO()
+    transport = Full()
     client = ssl.create_default_context().wrap_bio(incoming, outgoing, server_hostname="localhost")
     with pytest.raises(ssl.SSLWantReadError):
         client.do_handshake()

@@ -36,7 +36,8 @@ async def test_a_malformed_fetch_over_http_gets_400(tmp_path, version):
 async def test_an_http_client_is_told_when_it_sends_too_many_push_options(tmp_path):
     async with git_node(tmp_path) as node:
         await node.make("alice/project")
-        app, body = SmartHttp(node, node.config), push_with_300_options("1" * 40)
+        app = SmartHttp(node, node.config)
+        body = push_with_300_options("1" * 40)
         answer = await ask(app, "POST", "/alice/project.git/git-receive-pack", body=body, headers=[("Content-Type", PUSH_TYPE)])
         assert answer.status == 200
         assert LIMIT in answer.body

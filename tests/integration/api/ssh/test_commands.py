@@ -31,7 +31,8 @@ async def test_a_push_completes_even_if_the_client_sends_no_eof(here: SshSite) -
     things = history(3, b"new\n")
     async with here.connect("ada") as connection:
         for ref, cut in (("whole", 0), ("pieces", 30)):
-            process, data = await started(connection, "receive-pack"), command(things[-1].oid, ref) + pack_of(*things)
+            process = await started(connection, "receive-pack")
+            data = command(things[-1].oid, ref) + pack_of(*things)
             for piece in (data[: len(data) - cut], *(bytes([byte]) for byte in data[len(data) - cut :])):
                 process.stdin.write(piece)
                 await asyncio.sleep(0.002)
@@ -69,7 +70,8 @@ async def test_a_fetch_ends_without_an_error_if_the_client_goes_silent(here: Ssh
 async def test_v0_negotiation_finds_common_commits_with_few_processes(here: SshSite) -> None:
     """The client has 5,000 commits of its own on top of the common history, and sends their IDs in about twenty rounds."""
     await here.git(*V0, "clone", "--bare", here.url, "copy")
-    copy, own = here.folder / "copy", b"commit refs/heads/own\ncommitter A <a@b.c> %d +0000\ndata 1\nx\n"
+    copy = here.folder / "copy"
+    own = b"commit refs/heads/own\ncommitter A <a@b.c> %d +0000\ndata 1\nx\n"
     git("fast-import", "--quiet", cwd=copy, stdin=b"".join(own % (4_000_000_000 + number) for number in range(5000)))
     tip = await here.site.commit(WEB, {"new": "file\n"})
     seconds = here.site.cluster[A].store.git_seconds["upload-pack"]
@@ -83,7 +85,8 @@ async def test_v0_negotiation_finds_common_commits_with_few_processes(here: SshS
 
 
 async def test_a_client_without_multi_ack_gets_its_ack_at_the_end(here: SshSite) -> None:
-    old, tip = here.tip, await here.site.commit(WEB, {"new": "file\n"})
+    old = here.tip
+    tip = await here.site.commit(WEB, {"new": "file\n"})
     async with here.connect("ada") as connection:
         process = await started(connection, "upload-pack")
         process.stdin.write(

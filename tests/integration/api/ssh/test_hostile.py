@@ -69,7 +69,8 @@ async def test_no_command_runs_before_authentication(here: SshSite, monkeypatch:
 async def test_a_removed_key_stops_working_on_an_open_connection(here: SshSite) -> None:
     """Access is rechecked for each request, even within one command (S2)."""
     async with here.connect("ada") as connection:
-        fetch, old = await started(connection, "upload-pack", env=V2), await started(connection, "upload-pack")
+        fetch = await started(connection, "upload-pack", env=V2)
+        old = await started(connection, "upload-pack")
         push = await started(connection, "receive-pack")
         await here.site.edit({"ada": {"keys": None}})
         fetch.stdin.write(LS_REFS)
@@ -138,7 +139,9 @@ async def test_weak_or_costly_algorithms_are_not_offered(here: SshSite) -> None:
 
 async def test_offering_twenty_keys_causes_only_one_quorum_read(here: SshSite, monkeypatch: pytest.MonkeyPatch) -> None:
     strangers = [asyncssh.generate_private_key("ssh-ed25519") for _ in range(ipc.KEYS_MAX + 1)]
-    access, asked, answers = here.site.service.access, [], [True]
+    access = here.site.service.access
+    asked = []
+    answers = [True]
 
     async def ask() -> bool:
         asked.append(asyncio.current_task())
@@ -284,14 +287,16 @@ async def test_closing_a_channel_cancels_even_a_waiting_command(here: SshSite, m
 
 
 async def test_the_number_of_have_lines_passed_to_git_is_bounded(here: SshSite, monkeypatch: pytest.MonkeyPatch) -> None:
-    service, sizes = here.site.service, []
+    service = here.site.service
+    sizes = []
 
     def upload_pack(register: Any, wanted: Any, ask: Any = service.fetches.upload_pack, **options: Any) -> Any:
         sizes.append(len(wanted.body))
         return ask(register, wanted, **options)
 
     monkeypatch.setattr(service.fetches, "upload_pack", upload_pack)
-    wants, command = pkt(f"want {here.tip} multi_ack".encode()) + FLUSH_PKT, f"git-upload-pack '{WEB}'"
+    wants = pkt(f"want {here.tip} multi_ack".encode()) + FLUSH_PKT
+    command = f"git-upload-pack '{WEB}'"
     haves = b"".join(pkt(b"have %040x" % number) for number in range(1, 20_000))
     async with here.connect("ada") as connection:
         assert b"PACK" in (await connection.run(command, input=wants + haves + FLUSH_PKT + pkt(b"done"))).stdout
@@ -301,6 +306,7 @@ async def test_the_number_of_have_lines_passed_to_git_is_bounded(here: SshSite, 
 
 def test_a_new_connection_evicts_an_old_one_from_the_same_network() -> None:
     for sure_s, gives_way in ((600, False), (0, True)):
-        limiter, old = ConnectionLimiter[Any](1, lead=1, sure_s=sure_s), Mock()
+        limiter = ConnectionLimiter[Any](1, lead=1, sure_s=sure_s)
+        old = Mock()
         limiter.add(old, network_of("2001:db8::1"))
         assert (limiter.make_room(network_of("2001:db8::2")), old.evict.called) == (gives_way, gives_way)

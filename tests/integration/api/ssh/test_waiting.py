@@ -20,7 +20,9 @@ WAITING = b"remote: gitquorum: the push waits for other writes on this node ("
 
 @asynccontextmanager
 async def http_url(here):
-    listening, stop, service = listen("127.0.0.1", 0), asyncio.Event(), here.site.service
+    listening = listen("127.0.0.1", 0)
+    stop = asyncio.Event()
+    service = here.site.service
     app = create_app(service, here.config, smart_http=SmartHttp(service, here.config))
     token = (await here.site.account("ada")).token
     port = listening.getsockname()[1]
@@ -57,7 +59,8 @@ async def test_a_waiting_push_shows_progress_unless_quiet_and_ends_with_its_clie
         url = here.url if transport == "ssh" else await stack.enter_async_context(http_url(here))
         limiter = here.site.service.writes.limiter
         async with limiter.turn(WEB), asyncio.timeout(PATIENCE_S):
-            quiet, killed = await push("quiet", "--quiet"), await push("killed", "--quiet")
+            quiet = await push("quiet", "--quiet")
+            killed = await push("killed", "--quiet")
             await wait_for(lambda: limiter.load.waiting == 2)
             told = await push("told", "--progress")
             await told.stderr.readuntil(WAITING)

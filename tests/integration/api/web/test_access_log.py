@@ -31,7 +31,8 @@ async def here(tmp_path: Path, unpaced_queries: None) -> AsyncIterator[WebSite]:
 
 async def entries(viewer: Visitor, query: str = "") -> list[tuple[str, str]]:
     """Follows the links to older pages, and returns who changed which record."""
-    found, query = [], f"?{query}"
+    found = []
+    query = f"?{query}"
     while query:
         answer = await viewer.get(f"/-/admin/log{query}")
         assert answer.status == 200
@@ -85,7 +86,9 @@ async def test_filters_select_by_account_record_text_and_day(here: WebSite, monk
 
 
 async def test_a_time_leads_to_its_version_and_a_gap_is_reported(here: WebSite, monkeypatch: pytest.MonkeyPatch) -> None:
-    boss, reader, journal = await here.account("boss", admin=True), here.service.access_log, here.cluster[A].journal
+    boss = await here.account("boss", admin=True)
+    reader = here.service.access_log
+    journal = here.cluster[A].journal
     for name in ("early", "skipped", "late"):
         await here.edit({name: {"kind": "user"}})
     register = await here.service.reads.read(ACCESS_REPOSITORY, Consistency.LOCAL)
@@ -93,7 +96,8 @@ async def test_a_time_leads_to_its_version_and_a_gap_is_reported(here: WebSite, 
     for each in changes:
         before, after = [await reader.version_before(register, each.at_ms + late_ms) for late_ms in (0, 1)]
         assert before < each.version <= after
-    gap, history = changes[-2].version, journal.history
+    gap = changes[-2].version
+    history = journal.history
 
     async def with_gap(repository, since, limit):
         if since + 1 == gap:
@@ -112,7 +116,8 @@ async def test_the_log_follows_renames_but_a_transfer_reveals_nothing(here: WebS
         name = await here.service.access.resolve(RepositoryName.parse(old), OPERATOR)
         await here.service.names.rename(name, RepositoryName.parse(new), by=OPERATOR)
 
-    ada, eve = await here.account("ada"), await here.account("eve")
+    ada = await here.account("ada")
+    eve = await here.account("eve")
     await here.edit({"acme": {"kind": "group", "members": {"ada": "admin"}}})
     await here.create("acme/web")
     await here.service.edits.edit(Credential.of(ada.token), {"acme/web": {"about": "first"}})

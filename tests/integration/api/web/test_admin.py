@@ -78,7 +78,8 @@ async def records(here: WebSite) -> Any:
 
 
 async def test_each_form_checks_permission_origin_and_confirmation(here: WebSite) -> None:
-    boss, eve = await here.account("boss", admin=True), await here.account("eve")
+    boss = await here.account("boss", admin=True)
+    eve = await here.account("eve")
     weak = await here.account("boss", admin=True, may="write", token="weak")
     for step in STEPS:
         before = here.service.access.state.records
@@ -135,7 +136,8 @@ async def test_a_group_admin_manages_only_the_members_of_that_group(here: WebSit
 
 
 async def test_a_webhook_secret_is_shown_only_once(here: WebSite) -> None:
-    ada, eve = await here.account("ada"), await here.account("eve")
+    ada = await here.account("ada")
+    eve = await here.account("eve")
     added = await confirm(ada, HOOKS, HOOK)
     assert (b"whsec_" in added.body, added.headers["cache-control"]) == (True, "no-store")
     assert not re.search(rb"whsec_|secret-path", (await ada.get(HOOKS)).body)
@@ -148,7 +150,8 @@ async def test_a_webhook_secret_is_shown_only_once(here: WebSite) -> None:
 
 async def test_long_lists_are_paged(here: WebSite, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(page_request, "PAGE_ROWS", 2)
-    boss, roles = await here.account("boss", admin=True), dict.fromkeys(("item1", "item2", "item3"), "read")
+    boss = await here.account("boss", admin=True)
+    roles = dict.fromkeys(("item1", "item2", "item3"), "read")
     await here.edit({name: {"kind": "user"} for name in roles})
     await here.edit({"acme": {"kind": "group", "members": roles}, "ada/web": {"grants": roles}})
     for name in roles:
@@ -166,7 +169,8 @@ async def test_long_lists_are_paged(here: WebSite, monkeypatch: pytest.MonkeyPat
 
 async def test_a_list_can_begin_at_any_name_and_a_form_returns_there(here: WebSite, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(owners, "EXAMINED_MAX", 100)
-    boss, roles = await here.account("boss", admin=True), {f"item{number:03}": "read" for number in range(120)}
+    boss = await here.account("boss", admin=True)
+    roles = {f"item{number:03}": "read" for number in range(120)}
     await here.edit({name: {"kind": "user"} for name in roles})
     await here.edit({"acme": {"kind": "group", "members": roles}, "ada/web": {"grants": roles}})
     for number in range(3):
@@ -182,7 +186,8 @@ async def test_a_list_can_begin_at_any_name_and_a_form_returns_there(here: WebSi
         assert re.findall(r"(\w+) read (?:granted|repository token)", text) == expected
     assert "No matches so far" in await boss.reads(f"{ACCOUNTS}?q=119")
     assert "item119" in await boss.reads(f"{ACCOUNTS}?q=119&names_from=item090")
-    address, fields = f"{ACME}?members_from=item100", {"do": "withdraw", "name": "item100"}
+    address = f"{ACME}?members_from=item100"
+    fields = {"do": "withdraw", "name": "item100"}
     for answer in (await boss.get(address), await boss.post(address, fields)):
         assert f'action="{address}#withdraw"' in answer.body.decode()
     assert (await boss.post(address, {**fields, "sure": "1"})).headers["location"] == f"{address}&done=withdraw#withdraw"

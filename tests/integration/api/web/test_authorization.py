@@ -130,7 +130,8 @@ async def test_cached_and_uncached_pages_follow_the_permission_table(world: Site
 
 
 async def test_an_expired_or_revoked_session_is_treated_as_anonymous(world: SiteWithViewers) -> None:
-    here, reader = world.here, world.viewers["reader"]
+    here = world.here
+    reader = world.viewers["reader"]
     await check(reader, "reader")
     long_ago_s = here.cluster[A].clock.wall_ms() // 1000 - sessions.ACCOUNT_S - 1
     old = sessions.begin(Credential.of(reader.token), "gitquorum", A, long_ago_s, here.cluster.signers[A].sign)
@@ -173,7 +174,8 @@ async def test_a_page_is_withheld_if_permission_is_revoked_during_rendering(worl
 
 
 async def test_a_reused_name_shows_no_content_of_the_deleted_repository(world: SiteWithViewers) -> None:
-    here, boss = world.here, world.viewers["boss"]
+    here = world.here
+    boss = world.viewers["boss"]
     commit = re.search(r"/commit/(\w{40})", (await boss.get("/acme/hidden")).body.decode())[1]  # type: ignore[index]
     paths = [f"/acme/hidden/{page}/{commit}:README.md" for page in ("files", "raw", "raw")]
     assert [(await boss.get(path)).status for path in paths] == [200] * 3
@@ -185,7 +187,8 @@ async def test_a_reused_name_shows_no_content_of_the_deleted_repository(world: S
 
 
 async def test_tokens_are_accepted_for_downloads_but_not_for_pages(world: SiteWithViewers) -> None:
-    app, bearer = world.here.apps[A], {"Authorization": f"Bearer {world.viewers['reader'].token}"}
+    app = world.here.apps[A]
+    bearer = {"Authorization": f"Bearer {world.viewers['reader'].token}"}
     assert (await ask(app, "GET", "/acme/hidden/raw/main:README.md", headers=bearer)).body == SECRET.encode()
     assert (await ask(app, "GET", "/acme/public/raw/main:README.md", headers={"Authorization": "Bearer x"})).status == 401
     assert (await world.here.stranger().get("/acme/hidden", **bearer)).status == 404

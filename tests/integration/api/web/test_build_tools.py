@@ -18,7 +18,8 @@ def basic(pair):
 
 async def test_revision_names_resolve_as_they_do_in_git(tmp_path):
     async with site(tmp_path, access="open") as here:
-        you, first = here.stranger(), await here.create(WEB, {"V": "tagged", "a:b": "colon"})
+        you = here.stranger()
+        first = await here.create(WEB, {"V": "tagged", "a:b": "colon"})
         refs = "".join(f"reset refs/tags/{name}\nfrom {first}\n\n" for name in ("1.0", "main"))
         refs += "".join(f"reset refs/heads/{name}\nfrom refs/heads/main\n\n" for name in ("1.0", "tag", "refs", "tags/1.0"))
         await here.commit(WEB, {"V": "later"}, more=refs.encode())
@@ -64,7 +65,8 @@ async def test_anonymous_downloads_of_public_archives_are_rate_limited(tmp_path,
     monkeypatch.setattr(rate_limiter, "ARCHIVES_BURST", 2)
     monkeypatch.setattr(rate_limiter, "ARCHIVE_INTERVAL_S", 3600)
     async with site(tmp_path) as here:
-        ada, path = await here.account("ada"), f"/{WEB}/archive/main.zip"
+        ada = await here.account("ada")
+        path = f"/{WEB}/archive/main.zip"
         await here.create(WEB, {"a": "1"}, public=True)
         answers = [await ask(ada.app, "GET", path) for _ in range(3)]
         assert [answer.status for answer in answers] == [200, 200, 429]

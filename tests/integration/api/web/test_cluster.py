@@ -46,7 +46,9 @@ async def refuse(here: WebSite, ref: str) -> str:
 
 
 async def test_the_cluster_page_shows_different_details_to_each_role(here: WebSite) -> None:
-    ada, bob, root = await here.account("ada"), await here.account("bob"), await here.account("root", admin=True)
+    ada = await here.account("ada")
+    bob = await here.account("bob")
+    root = await here.account("root", admin=True)
     await here.create("ada/Web", {"a": "1"})
     await refuse(here, "refs/heads/topic")
     here.cluster[A].runtime.activity.alarms.record(WEB.key, "its history differs")
@@ -61,10 +63,12 @@ async def test_the_cluster_page_shows_different_details_to_each_role(here: WebSi
 
 
 async def test_a_hidden_push_looks_like_a_nonexistent_one(here: WebSite) -> None:
-    ada, bob = await here.account("ada"), await here.account("bob")
+    ada = await here.account("ada")
+    bob = await here.account("bob")
     await here.create("ada/Web", {"a": "1"})
     await refuse(here, "refs/heads/topic")
-    addresses, nothing = await listed(ada), await bob.get(ABSENT)
+    addresses = await listed(ada)
+    nothing = await bob.get(ABSENT)
     assert (len(addresses), nothing.status) == (3, 404)
     for address in (*addresses, f"{addresses[1]}?repo=ada/web&base=1", "/ada/Web/pushes"):
         assert (await ada.get(address)).status == 200
@@ -85,7 +89,8 @@ async def test_pushes_are_hidden_from_a_user_whose_grant_was_revoked(here: WebSi
 
 
 async def test_only_cluster_admins_see_the_pushes_of_a_deleted_repository(here: WebSite) -> None:
-    ada, root = await here.account("ada"), await here.account("root", admin=True)
+    ada = await here.account("ada")
+    root = await here.account("root", admin=True)
     await here.create("ada/Web", {"a": "1"})
     refused = await refuse(here, "refs/heads/topic")
     earlier = await listed(ada)
@@ -118,7 +123,8 @@ async def test_every_node_shows_the_verified_details_of_a_push(tmp_path: Path) -
     async with site(tmp_path, (A, B, C)) as here:
         ada = await here.account("ada")
         await here.create("ada/Web", {"a": "1"})
-        elsewhere, (address, _) = Visitor(here.apps[B], ada.cookie), await listed(ada)
+        elsewhere = Visitor(here.apps[B], ada.cookie)
+        address, _ = await listed(ada)
         await here.cluster[B].service.access.try_refresh()
         assert (await elsewhere.get("/ada/Web/pushes")).status == 200
         for visitor in (ada, elsewhere):
@@ -156,7 +162,8 @@ async def test_without_a_majority_the_push_page_lists_the_missing_nodes(tmp_path
 async def test_the_cluster_page_lists_the_nodes_even_if_history_is_unreadable(
     here: WebSite, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    ada, root = await here.account("ada"), await here.account("root", admin=True)
+    ada = await here.account("ada")
+    root = await here.account("root", admin=True)
     monkeypatch.setattr(here.cluster[A].runtime.storage.journal, "recent", AsyncMock(side_effect=StorageError("bob/x")))
     assert (await ada.reads("/-/cluster")).endswith("Pushes This node cannot list them now.")
     assert "cannot list them now: bob/x" in await root.reads("/-/cluster")
@@ -172,7 +179,8 @@ async def test_a_name_does_not_make_a_repository_look_as_if_it_were_being_repair
 
 async def test_admins_see_all_webhooks_but_not_their_url_paths(tmp_path: Path) -> None:
     async with site(tmp_path, hook_targets=("https://ci.example.org",)) as here:
-        ada, root = await here.account("ada"), await here.account("root", admin=True)
+        ada = await here.account("ada")
+        root = await here.account("root", admin=True)
         await here.service.hooks.add(Credential.of(ada.token), "ci", "https://ci.example.org/secret", ["ada/*"])
         await here.service.access.try_refresh()
         assert "Webhooks Name Target State ci ada/* → https://ci.example.org ✓" in await root.reads("/-/cluster")

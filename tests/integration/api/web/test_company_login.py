@@ -43,7 +43,8 @@ async def test_a_sign_in_starts_on_one_node_and_ends_on_another(tmp_path: Path) 
 
 async def test_a_sign_in_callback_works_only_once_and_only_in_the_original_browser(tmp_path: Path) -> None:
     async with world(tmp_path) as it:
-        browser, other = it.browser(), it.browser()
+        browser = it.browser()
+        other = it.browser()
         callback = await browser.callback()
         assert "not started in" in words(await other.send(callback))
         own_state = (await other.callback()).partition("&")[2]
@@ -106,7 +107,8 @@ async def test_a_first_sign_in_creates_an_account_unless_the_name_is_taken(tmp_p
         await it.here.edit({"gone": None})
         await it.here.create("orphan/web")
         await it.here.create("bob/old")
-        names, access = it.here.service.names, it.here.service.access
+        names = it.here.service.names
+        access = it.here.service.access
         await names.set_trash_days(7, by=OPERATOR)
         await names.rename(RepositoryName.parse("bob/old"), RepositoryName.new("moved/old"), by=OPERATOR)
         await names.delete(await access.resolve(RepositoryName.parse("moved/old"), OPERATOR), by=OPERATOR, key=None)
@@ -154,7 +156,9 @@ async def test_a_sign_in_updates_only_the_groups_configured_for_the_issuer(tmp_p
 async def test_a_company_login_user_signs_in_again_to_confirm_an_action(tmp_path: Path) -> None:
     async with world(tmp_path) as it:
         await it.here.edit({"eve": {"kind": "user", "links": {"corp": "00u2"}}})
-        bob, eve, form = it.browser(), it.browser(), {"do": "make", "name": "laptop", "may": "write", "days": "7", "token": ""}
+        bob = it.browser()
+        eve = it.browser()
+        form = {"do": "make", "name": "laptop", "may": "write", "days": "7", "token": ""}
         await bob.sign_in()
         await eve.sign_in(sub="00u2")
         (link,) = re.findall(r'href="([^"]*)" target="_blank"', (await bob.send("/git/-/account")).body.decode())
@@ -175,7 +179,8 @@ async def test_a_company_login_user_signs_in_again_to_confirm_an_action(tmp_path
 async def test_a_pasted_jwt_is_accepted_until_it_expires(tmp_path: Path) -> None:
     async with world(tmp_path) as it:
         await it.here.create("bob/web", jobs={"deploy": {"issuer": "corp", "sub": "job"}})
-        browser, form = it.browser(), {"do": "make", "name": "laptop", "may": "write", "days": "7"}
+        browser = it.browser()
+        form = {"do": "make", "name": "laptop", "may": "write", "days": "7"}
         for claims, said in (({"sub": "job"}, "belongs to a CI job"), ({"sub": "new"}, "user link"), ({"exp": 2}, "expired")):
             jwt = it.corp.signs(**{**browser.times(), **claims})
             assert said in words(await browser.send("/git/-/sign-in", {"token": jwt}))
@@ -211,7 +216,8 @@ def test_issuer_options_are_validated() -> None:
 async def test_a_sign_in_follows_renames_that_the_configuration_lacks(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("node.service.repositories.owner_renames.WORK_S", 0.0)  # the renames stay unfinished
     async with world(tmp_path, groups={**GROUPS, "Planned": {"later": "admin"}}) as it:
-        browser, rename = it.browser(), it.here.service.owners.rename
+        browser = it.browser()
+        rename = it.here.service.owners.rename
         await browser.sign_in(groups=["Web team"])
         with pytest.raises(RecordRefused, match="group to later"):
             await rename("acme", "later", by=OPERATOR)

@@ -227,7 +227,8 @@ async def test_a_raw_file_is_never_served_as_html(here: WebSite, you: Visitor) -
 
 async def test_a_file_is_shown_as_plain_text_if_pygments_hangs(here: WebSite, you: Visitor) -> None:
     await here.create(WEB, {"slow.html": "<!--" * 100_000})  # for each "<!--", the lexer scans to the end of the file
-    page, longest_s = asyncio.ensure_future(you.reads(f"/{WEB}/files/main:slow.html")), 0.0
+    page = asyncio.ensure_future(you.reads(f"/{WEB}/files/main:slow.html"))
+    longest_s = 0.0
     await here.commit(WEB, {"b": "1"})
     while not page.done():
         began = time.process_time()

@@ -56,7 +56,8 @@ async def test_every_file_has_a_length_and_ranges_through_a_node_without_a_copy(
         sha256 = file_of(CONTENT).sha256
         await here.create(WEB, {"blob": CONTENT.decode(), "empty": ""})
         outsider, voters = await here.places(WEB)
-        api, base = Api(here, voters[0]), here.url(outsider)
+        api = Api(here, voters[0])
+        base = here.url(outsider)
         await api("PUT", f"/{WEB}.git/info/lfs/objects/{sha256}", CONTENT)
         await here.commit(WEB, {"large": f"version https://git-lfs.github.com/spec/v1\noid sha256:{sha256}\nsize {SIZE}\n"})
         release = (await api("POST", "releases", {"tag_name": "v1"})).json["id"]
@@ -87,7 +88,8 @@ def test_a_download_keeps_its_name_in_any_script(name, fallback, kept):
 @pytest.mark.usefixtures("unpaced_queries")
 async def test_scripts_find_the_latest_release_unless_it_is_private(tmp_path):
     async with site(tmp_path) as here:
-        ada, eve = await here.account("ada", admin=True), await here.account("eve")
+        ada = await here.account("ada", admin=True)
+        eve = await here.account("eve")
         await here.edit({"acme": {"kind": "group", "members": {"ada": "admin"}}})
         await here.create(WEB, {"a": "1"})
         await Api(here, token=ada.token)("POST", "releases", {"tag_name": "v1.2"})
@@ -111,7 +113,8 @@ async def test_scripts_find_the_latest_release_unless_it_is_private(tmp_path):
 
 async def test_an_archive_links_to_an_address_that_survives_the_next_push(tmp_path):
     async with site(tmp_path, access="open") as here:
-        you, first = here.stranger(), await here.create(WEB, {"V": "first"})
+        you = here.stranger()
+        first = await here.create(WEB, {"V": "first"})
         await Api(here)("POST", "git/refs", {"ref": "refs/tags/é/#1", "sha": first})
         of_api = (await you.get(f"/api/v3/repos/{WEB}/tarball/main", Accept="*/*")).headers["location"]
         names = "main.tar.gz", "main.zip", "%C3%A9/%231.tar.gz", f"{first}.tar.gz", f"{first[:7]}.tar.gz"

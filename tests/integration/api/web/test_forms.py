@@ -19,7 +19,9 @@ from node.service.read.reads import Consistency
 from tests.support.in_process.runtime import OPERATOR, A, B, C
 from tests.support.in_process.site import HOST, Visitor, WebSite, site, words
 
-SETTINGS, TARGET, KEY = "/ada/web/settings", "https://ci.example.org", "0" * 32
+SETTINGS = "/ada/web/settings"
+TARGET = "https://ci.example.org"
+KEY = "0" * 32
 NEW = {"key": KEY, "owner": "ada", "name": "shop", "about": "The shop", "branch": "trunk"}
 TOKEN = {"do": "make", "name": "laptop", "may": "read", "days": "30"}
 
@@ -104,7 +106,8 @@ async def all_done(world: SignedInSite) -> None:
 
 
 async def test_forms_are_refused_from_other_origins_and_unauthorized_users(world: SignedInSite) -> None:
-    bob, reader = await world.site.account("bob"), await world.site.account("ada", may="write", token="weak")
+    bob = await world.site.account("bob")
+    reader = await world.site.account("ada", may="write", token="weak")
     before = await world.versions()
     for name, form in FORMS.items():
         for origin in ("http://127.0.0.1:3002", "https://evil.example", "null", None):
@@ -147,7 +150,8 @@ async def test_a_form_preserves_concurrent_changes_to_the_same_record(three: Sig
 
 
 async def test_a_stolen_cookie_cannot_widen_access(world: SignedInSite) -> None:
-    thief, weak = await world.site.account("eve"), await world.site.account("ada", may="read", token="weak")
+    thief = await world.site.account("eve")
+    weak = await world.site.account("ada", may="read", token="weak")
     before = await world.versions()
     loosen = Form(SETTINGS, {"do": "protect", "pattern": "HEAD", "force": "write"}, bool)
     for form in (FORMS["make"], FORMS["branch"], FORMS["unprotect"], loosen):
@@ -214,8 +218,10 @@ async def test_resubmitting_the_create_form_fails_if_the_repository_was_deleted(
 
 async def test_an_unknown_outcome_is_reported_and_the_form_can_be_resubmitted(tmp_path: Path) -> None:
     async with site(tmp_path, (A, B, C), prepare_timeout_s=2.0) as here:
-        ada, network = await here.account("ada"), here.cluster.network
-        usual, lost = network.rule, []
+        ada = await here.account("ada")
+        network = here.cluster.network
+        usual = network.rule
+        lost = []
 
         def rule(sender: Any, to: Any, message: Any) -> float | None:
             if "ada/shop" in repr(message) and (lost or type(message).__name__ == "Prepare"):
@@ -254,7 +260,8 @@ async def test_the_account_page_supports_operator_and_repository_tokens(world: S
         now_s = world.site.cluster[A].clock.wall_ms() // 1000
         return operators.secret("gitquorum", A, now_s, world.site.cluster.signers[A].sign, operators.PAGE)
 
-    operator, ci = world.site.stranger(), world.site.stranger()
+    operator = world.site.stranger()
+    ci = world.site.stranger()
     made = await world.site.service.edits.create_token(OPERATOR, TokenRequest("ada/web", "ci", "write", None, False))
     await operator.post("/-/sign-in", {"token": word()})
     await ci.post("/-/sign-in", {"token": made.secret})

@@ -12,7 +12,8 @@ async def here(tmp_path):
 
 
 async def test_a_second_admin_sees_a_webhook_and_the_refs_that_it_is_limited_to(here):
-    ada, eve = await here.account("ada"), await here.account("eve")
+    ada = await here.account("ada")
+    eve = await here.account("eve")
     await here.edit({"ada/web": {"grants": {"eve": "admin"}}})
     await confirm(ada, HOOKS, {**HOOK, "refs": "main refs/tags/v*"})
     for path in (HOOKS, SETTINGS):

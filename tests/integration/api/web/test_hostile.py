@@ -18,7 +18,8 @@ WEB = "acme/web"
 
 async def test_undisplayable_content_is_not_a_node_error(tmp_path: Path) -> None:
     async with site(tmp_path, access="open") as here:
-        you, first = here.stranger(), await here.create(WEB, {"a": "1"})
+        you = here.stranger()
+        first = await here.create(WEB, {"a": "1"})
         await here.commit(WEB, {"README.md": f"<div>&#{'9' * 5000};</div>"}, branch="digits", onto=first)
         await here.commit(WEB, {".gitattributes": "a working-tree-encoding\n"}, branch="attribute", onto=first)
         client = here.client(WEB)
@@ -77,7 +78,8 @@ async def test_search_terms_are_never_compared_with_private_names(tmp_path: Path
 
 async def test_a_patch_of_a_tree_bomb_is_refused(tmp_path: Path) -> None:
     async with site(tmp_path, access="open") as here:
-        first, client = await here.create(WEB, {"a": "1"}), here.client(WEB)
+        first = await here.create(WEB, {"a": "1"})
+        client = here.client(WEB)
         tree = git("rev-parse", f"{first}^{{tree}}", cwd=client).decode().strip()
         for _ in range(3):
             rows = "".join(f"040000 tree {tree}\t{number:0200}\n" for number in range(25))

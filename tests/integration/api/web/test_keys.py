@@ -32,7 +32,8 @@ async def test_an_ssh_key_can_be_added_listed_and_removed(tmp_path: Path) -> Non
 
 async def test_both_clone_urls_are_offered_with_or_without_a_key(tmp_path: Path) -> None:
     async with site(tmp_path, ssh_port=3021) as made:
-        ada, config = await made.account("ada"), made.cluster.config(A)
+        ada = await made.account("ada")
+        config = made.cluster.config(A)
         await made.create("ada/web", {"README": "hello"}, public=True)
         await made.create("ada/empty")
         for keys in (None, {"desk": {"key": public_line()}}):

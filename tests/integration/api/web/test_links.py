@@ -76,7 +76,8 @@ async def test_everything_works_under_a_path_prefix_behind_nginx(tmp_path, slash
         ada = await here.account("ada")
         await here.create(WEB, {"README.md": "![a](README.md)", ".gitattributes": "big filter=lfs"})
         await here.create("ada/other")
-        user, upstream = "user root;" if os.geteuid() == 0 else "", f"http://127.0.0.1:{server.port}{slash}"
+        user = "user root;" if os.geteuid() == 0 else ""
+        upstream = f"http://127.0.0.1:{server.port}{slash}"
         (tmp_path / "nginx.conf").write_text(NGINX.format(user=user, port=port, upstream=upstream))
         with _running(tmp_path, "nginx", "-p", str(tmp_path), "-c", "nginx.conf", "-e", "stderr"):
             await until(lambda: connects("127.0.0.1", port), every_s=0.05)

@@ -107,7 +107,8 @@ async def test_one_entra_link_admits_all_applications_of_a_person_and_none_of_an
 async def test_every_advised_command_works_as_printed_and_keeps_the_other_links(tmp_path, capsys):
     async with world(tmp_path, path=ENTRA["path"], create_accounts=True) as it, terminal(it.here, capsys) as admin:
         await it.here.create("bob/web")
-        refs, known = "/bob/web.git/info/refs?service=git-upload-pack", [{"sub": "00u1"}]
+        refs = "/bob/web.git/info/refs?service=git-upload-pack"
+        known = [{"sub": "00u1"}]
         for claims in (*({"sub": each} for each in ("-Xy_z", "--json", "auth0|it's $HOME", "x" * 255)), entra("pairwise")):
             by_git = advised((await with_jwt(it, refs, claims)).body.decode(), "bob")
             by_rest = advised((await with_jwt(it, "/repos/bob/web", claims)).json["detail"], "bob")
@@ -147,8 +148,10 @@ async def test_every_advised_command_works_as_printed_and_keeps_the_other_links(
 
 async def test_the_admin_page_adds_and_removes_one_link_at_a_time(tmp_path):
     async with world(tmp_path) as it:
-        root, page = await it.here.account("root", admin=True), "/git/-/admin/accounts/bob"
-        sure, origin = {"sure": "yes", "token": root.token}, "https://example.org"
+        root = await it.here.account("root", admin=True)
+        page = "/git/-/admin/accounts/bob"
+        sure = {"sure": "yes", "token": root.token}
+        origin = "https://example.org"
         for subject in ("second", "third"):
             assert (await root.post(page, {"do": "link", "issuer": "corp", "subject": subject, **sure}, origin)).status == 303
         labels = {subject: label for label, subject in (await links_of(it, "bob")).items()}
@@ -264,7 +267,8 @@ async def test_only_an_authentication_during_the_attempt_confirms_a_session(tmp_
 async def test_a_new_sign_in_confirms_a_session_if_the_issuer_never_says_when_a_person_authenticated(tmp_path):
     async with world(tmp_path) as it:
         await it.here.edit({"eve": {"kind": "user", "links": {"corp": "00u2"}}})
-        browser, form = it.browser(), {"do": "make", "name": "laptop", "may": "write", "days": "7"}
+        browser = it.browser()
+        form = {"do": "make", "name": "laptop", "may": "write", "days": "7"}
         await browser.sign_in(auth_time=None)
         assert "your current session" in words(await browser.sign_in(CONFIRM, auth_time=None, sub="00u2"))
         assert "for another sign-in" in words(await browser.sign_in(CONFIRM, auth_time=None, nonce="earlier"))

@@ -41,7 +41,8 @@ async def test_a_submodule_links_to_its_repository(here: WebSite) -> None:
     modules = "".join(f'[submodule "the.{name}"]\npath = libs/{name}\nurl = {url}\n' for name, url in urls.items())
     pinned = await here.create(WEB, {"a": "1"})
     await here.commit(WEB, {".gitmodules": modules}, more="".join(f"M 160000 {pinned} libs/{name}\n" for name in urls).encode())
-    you, local = here.stranger(), f"/acme/lib/files/{pinned}:"
+    you = here.stranger()
+    local = f"/acme/lib/files/{pinned}:"
     folder = (await you.get(f"/{WEB}/files/main:libs")).body.decode()
     assert {name: href for href, name in re.findall(r'"file"><a href="([^"]*)"[^>]*><bdi>(\w+)', folder)} == {
         "near": local,
@@ -55,7 +56,8 @@ async def test_a_submodule_links_to_its_repository(here: WebSite) -> None:
 
 
 async def test_pages_show_full_tag_messages_and_authors_without_an_email(here: WebSite) -> None:
-    first, who = await here.create(WEB, {"a": "1"}), "Old Timer 1000000000 +0000"
+    first = await here.create(WEB, {"a": "1"})
+    who = "Old Timer 1000000000 +0000"
     tree = git("rev-parse", f"{first}^{{tree}}", cwd=here.client(WEB)).decode().strip()
     old = write_object(here, "commit", f"tree {tree}\nauthor {who}\ncommitter {who}\n\n{'long ' * 90}end\n", "refs/heads/old")
     message = "First\n\n<b>rotate</b> the keys\n-----BEGIN PGP SIGNATURE-----\nabc\n"

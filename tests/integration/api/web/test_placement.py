@@ -9,7 +9,8 @@ from tests.support.in_process.site import site
 async def test_only_admins_see_placement_and_moves(tmp_path, monkeypatch):
     async with site(tmp_path, replicas=3) as web:
         await web.service.nodes.update("operator", A, NodeUpdate(zone="east"))
-        admin, user = await web.account("ada", admin=True), await web.account("bob")
+        admin = await web.account("ada", admin=True)
+        user = await web.account("bob")
         web.cluster[A].runtime.activity.transfers.progress = Progress(2, voting=12, incoming={A: 30}, under_replicated=1)
         report = web.service.nodes.report()
         monkeypatch.setattr(web.service.nodes, "report", lambda: report)

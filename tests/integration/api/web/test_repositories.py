@@ -25,7 +25,8 @@ RECORDS = {
 
 async def found(viewer: Visitor, path: str, query: str) -> list[str]:
     """Follows the links to further pages, and returns the sorted names."""
-    names, query = [], f"?q={query}"
+    names = []
+    query = f"?q={query}"
     while query:
         body = (await viewer.get(path + query)).body.decode()
         assert "hidden" not in body.partition("<main")[2].partition("</main")[0]
@@ -47,7 +48,8 @@ async def searched(viewer: Visitor, query: str) -> list[str] | str:
 @pytest.mark.usefixtures("unpaced_queries")
 async def test_a_search_finds_each_readable_match_once(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     async with site(tmp_path) as here:
-        ada, guest = await here.account("ada"), here.stranger()
+        ada = await here.account("ada")
+        guest = here.stranger()
         await here.edit({"acme": {"kind": "group", "members": {"ada": "read"}}, "zed": {"kind": "user"}})
         for name, record in RECORDS.items():
             await here.create(name, **record)

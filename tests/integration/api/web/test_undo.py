@@ -8,7 +8,8 @@ from tests.support.in_process.site import site, words
 
 async def test_a_writer_restores_a_branch_and_a_reader_cannot(tmp_path):
     async with site(tmp_path) as here:
-        writer, reader = await here.account("writer"), await here.account("reader")
+        writer = await here.account("writer")
+        reader = await here.account("reader")
         first = await here.create("acme/web", {"a": "1"}, grants={"writer": "write", "reader": "read"})
         lost = await here.commit("acme/web", {"a": "2"}, branch="a&b", onto=first)
         await here.commit("acme/web", {"a": "3"}, branch="a&b", onto=first)

@@ -180,7 +180,8 @@ def test_the_down_command_stops_a_broker_left_by_an_interrupted_start(home, monk
 
 def test_an_interrupted_node_join_resumes_with_the_same_key(home, monkeypatch):
     key = Ed25519PrivateKey.generate()
-    invitation, joined = InvitationText("node-2", "http://127.0.0.1:1", (public_text(key),)), set()
+    invitation = InvitationText("node-2", "http://127.0.0.1:1", (public_text(key),))
+    joined = set()
 
     def post(url, request):
         joined.add(request.public_key)

@@ -15,7 +15,9 @@ from node.storage.git.store import DiskObjects
 from tests import ROOT
 from tests.support.values.git import COMMIT, GIT_ENVIRONMENT, TAG, TREE, WHO, Thing, blob, commit, pack_of, receive, tree
 
-TAKEN, REFUSED, NEVER = "accepted", "refused", "never seen"
+TAKEN = "accepted"
+REFUSED = "refused"
+NEVER = "never seen"
 FILE = b"100644"
 LINK = b"120000"
 
@@ -53,7 +55,10 @@ def names_only() -> list[Thing]:
 
 
 TREE_LINE = b"tree " + root.oid.encode()
-OBJECT, TYPE, NAME, TAGGER = b"object " + good.oid.encode(), b"type commit", b"tag v1", b"tagger " + WHO
+OBJECT = b"object " + good.oid.encode()
+TYPE = b"type commit"
+NAME = b"tag v1"
+TAGGER = b"tagger " + WHO
 COMMITTER = b"committer " + WHO
 
 OBJECTS: dict[str, list[Thing]] = {

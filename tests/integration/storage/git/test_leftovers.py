@@ -16,7 +16,8 @@ from tests.support.values.git import MAIN, NAME, created, git, history, pack_of,
 async def test_cleanup_removes_leftover_files_without_damaging_the_repository(objects: DiskObjects, tmp_path: Path) -> None:
     things = history()
     await pushed(objects, await created(objects), pack_of(*things), {MAIN: things[-1].oid}, "one")
-    folder, data = objects.path(str(NAME)), tmp_path / "data"
+    folder = objects.path(str(NAME))
+    data = tmp_path / "data"
     while list((data / ".quarantine").iterdir()):  # noqa: ASYNC110 - a thread removes the push's own
         await asyncio.sleep(0.01)
     before = sorted(path for path in folder.rglob("*"))
@@ -24,7 +25,8 @@ async def test_cleanup_removes_leftover_files_without_damaging_the_repository(ob
         (folder / name).write_text("half")
     (data / ".quarantine" / "push-1" / "pack").mkdir(parents=True)
     (data / ".quarantine" / ".create-1").mkdir()
-    used, unused = "a" * 64, "b" * 64
+    used = "a" * 64
+    unused = "b" * 64
     for name in (f"{used}.pack", f"{used}.idx", f"{used}.pack.part", f"{unused}.pack", f"{unused}.idx", f"{unused}.idx.part"):
         (data / ".stage" / name).write_text("x")
     (data / ".trash" / "alice--old.git-1" / "objects").mkdir(parents=True)
@@ -47,7 +49,8 @@ async def test_folders_with_the_same_name_are_found_regardless_of_case(objects: 
 async def test_cached_state_about_repositories_is_bounded(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("node.storage.git.repositories.REMEMBERED_MAX", 2)
     monkeypatch.setattr("node.storage.git.locations.REMEMBERED_MAX", 2)
-    objects, things = DiskObjects(tmp_path / "data", GitLimits(warm_max=0, free_bytes_min=0)), history()
+    objects = DiskObjects(tmp_path / "data", GitLimits(warm_max=0, free_bytes_min=0))
+    things = history()
     try:
         for name in (RepositoryName("alice", f"P{number}") for number in range(5)):
             value = await created(objects, name)

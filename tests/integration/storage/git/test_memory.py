@@ -41,7 +41,8 @@ def test_the_largest_process_is_killed_at_the_memory_limit(tmp_path: Path) -> No
     threads = Threads(1)
     git = Git(tmp_path, GitLimits(memory_together_bytes_max=150 * MIB), threads)
     before = set(threading.enumerate())
-    small, large = holder(git, 30), holder(git, 80)
+    small = holder(git, 30)
+    large = holder(git, 80)
     (watch,) = set(threading.enumerate()) - before
     watch.join(0.2)
     assert not large.killed, "there is room for both"
@@ -64,7 +65,8 @@ async def test_a_push_or_fetch_killed_at_the_memory_limit_reports_why(tmp_path: 
     await roomy.close()
     store = DiskObjects(tmp_path, GitLimits(warm_max=0, free_bytes_min=0, memory_together_bytes_max=1))
     pack = pack_of(blob(os.urandom(MIB)))
-    watched, add = list[Spawned](), store._git.memory.add
+    watched = list[Spawned]()
+    add = store._git.memory.add
 
     def watch(process: Spawned) -> None:
         watched.append(process)

@@ -33,7 +33,9 @@ class Joined:
     def __init__(self, objects: DiskObjects, before: Register, after: Register) -> None:
         assert objects.obsolete_packs is not None
         self.obsolete_packs: DiskObsoletePacks = objects.obsolete_packs
-        self.objects, self.before, self.after = objects, before, after
+        self.objects = objects
+        self.before = before
+        self.after = after
         self.folder = objects.path(REPOSITORY)
         self.old = frozenset(before.packs)
         self.first = before.needs(0).packs[0]
@@ -136,7 +138,8 @@ async def test_a_change_that_is_already_on_disk_does_not_pin_its_packs(joined: J
 
 async def test_a_change_does_not_rely_on_a_pack_that_is_being_removed(joined: Joined, monkeypatch: pytest.MonkeyPatch) -> None:
     """The pack is first chosen for removal. The change then looks it up, and is applied before the removal finishes."""
-    began, go_on = threading.Event(), threading.Event()
+    began = threading.Event()
+    go_on = threading.Event()
 
     def stalled(folder: Path) -> set[str]:
         began.set()

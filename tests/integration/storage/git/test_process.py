@@ -62,7 +62,8 @@ async def test_git_inherits_nothing_from_the_environment(git: Git, tmp_path: Pat
 async def test_files_left_by_other_programs_cannot_truncate_history(git: Git, objects: DiskObjects, name: str) -> None:
     """Otherwise running ``git fetch --depth`` in the repository would silently truncate the history of every later clone."""
     value = await filled(objects)
-    folder, tip = objects.path(value.name), value.refs[MAIN].oid
+    folder = objects.path(value.name)
+    tip = value.refs[MAIN].oid
     (folder / name).parent.mkdir(exist_ok=True)
     (folder / name).write_text(f"{tip}\n")
     assert await output(git, f"git rev-list --count {tip} 2>&1", folder) == "3\n"
@@ -78,7 +79,8 @@ async def test_limits_are_set_before_git_receives_input(git: Git, tmp_path: Path
 
 
 async def test_limits_wait_until_git_has_dropped_the_saved_user_id_of_root(git: Git, tmp_path: Path, monkeypatch) -> None:
-    prlimit, refusals = resource.prlimit, [PermissionError(), PermissionError()]
+    prlimit = resource.prlimit
+    refusals = [PermissionError(), PermissionError()]
 
     def refusing(*arguments):
         if refusals:
@@ -256,7 +258,9 @@ def test_startup_refuses_a_git_too_old_to_enforce_the_limits(
 
 
 async def test_a_sweep_of_a_larger_repository_gets_more_cpu_time(objects: DiskObjects, monkeypatch) -> None:
-    value, given, prlimit = await filled(objects), [], resource.prlimit
+    value = await filled(objects)
+    given = []
+    prlimit = resource.prlimit
 
     def noting(pid, what, limits):
         given.extend([limits[0]] if what == resource.RLIMIT_CPU else [])
@@ -265,7 +269,8 @@ async def test_a_sweep_of_a_larger_repository_gets_more_cpu_time(objects: DiskOb
     monkeypatch.setattr("node.storage.git.process.SLOWEST_BYTES_PER_S", 1)
     monkeypatch.setattr("node.storage.git.packs.repacker.NICE", 1)
     monkeypatch.setattr(resource, "prlimit", noting)
-    packs, roots = value.needs(0).packs, {value.refs[MAIN].oid}
+    packs = value.needs(0).packs
+    roots = {value.refs[MAIN].oid}
     swept = await objects.repacker.collect(value.name, packs, roots)
     await objects.repacker.check_collected(swept, roots)
     extra_s = [each - objects._git.limits.cpu_s_max for each in given]

@@ -68,7 +68,8 @@ async def refusal(objects: DiskObjects, pack: bytes, shallow: tuple[Oid, ...] = 
 async def test_a_small_pack_is_stored_inline_with_valid_checksums(objects: DiskObjects) -> None:
     things = history(2)
     async with await receive(objects, pack_of(*things)) as received:
-        (pack,), (inline,) = received.packs, received.inline
+        (pack,) = received.packs
+        (inline,) = received.inline
         verify_small(pack, inline)
         assert oids_of(received) == frozenset(thing.oid for thing in things)
     await objects.close()
@@ -95,7 +96,8 @@ async def test_git_distinguishes_a_rewind_from_a_fast_forward(objects: DiskObjec
     first = history(3)
     oldest, *_, newest = (thing for thing in first if thing.kind == 1)
     await pushed(objects, await created(objects), pack_of(*first), {MAIN: newest.oid}, "one")
-    child, other = commit(first[1], newest), commit(first[1])
+    child = commit(first[1], newest)
+    other = commit(first[1])
     async with await receive(objects, pack_of(child, other)) as received:
         assert await received.descends(oldest.oid, child.oid) is True
         assert await received.descends(newest.oid, other.oid) is False
@@ -109,7 +111,9 @@ async def test_git_distinguishes_a_rewind_from_a_fast_forward(objects: DiskObjec
 async def test_a_pre_receive_hook_has_a_time_limit(
     objects: DiskObjects, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    program, said, updates = tmp_path / "hook", list[str](), [RefUpdate(MAIN, ZERO_OID, Oid("1" * 40))] * 10_000
+    program = tmp_path / "hook"
+    said = list[str]()
+    updates = [RefUpdate(MAIN, ZERO_OID, Oid("1" * 40))] * 10_000
     await created(objects)
     async with await receive(objects, pack_of()) as received:
         for script, answer in (("exit 0", ""), ("exec >&-; kill $$", "declined")):
@@ -428,7 +432,8 @@ async def test_a_prestarted_git_process_sees_later_changes(tmp_path: Path) -> No
 
 async def test_a_prestarted_git_process_sees_only_its_assigned_repository(tmp_path: Path) -> None:
     """A link to an object of another repository counts as missing (G1)."""
-    store, other = DiskObjects(tmp_path / "data", GitLimits(free_bytes_min=0)), RepositoryName("alice", "other")
+    store = DiskObjects(tmp_path / "data", GitLimits(free_bytes_min=0))
+    other = RepositoryName("alice", "other")
     register = await created(store)
     await created(store, other)
     things = history()
@@ -467,7 +472,8 @@ async def test_git_is_run_again_only_if_the_prestarted_process_missed_objects(tm
     register = await pushed(store, register, pack_of(*things), {MAIN: things[-1].oid}, "one")
     await _until_warm(store)
     await asyncio.sleep(0.2)  # gives git time to read its alternates, if it does so at startup
-    told, index = [], index_pack.IndexPack.index
+    told = []
+    index = index_pack.IndexPack.index
 
     def counted(process, pack):
         told.append(Path(process.folder).name)
@@ -537,7 +543,8 @@ async def test_a_fast_forward_is_detected_from_the_pushed_commits_without_git(
 async def test_only_a_real_parent_header_counts_as_a_parent(objects: DiskObjects) -> None:
     *_, root, old = first = history()
     await pushed(objects, await created(objects), pack_of(*first), {MAIN: old.oid}, "one")
-    line, honest = b"parent %b\n" % old.oid.encode(), commit(root, old)
+    line = b"parent %b\n" % old.oid.encode()
+    honest = commit(root, old)
     in_message = commit(root, message=line)
     in_header = Thing(1, commit(root).content.replace(b"\n\n", b"\n" + line + b"\n", 1))
     file = blob(honest.content)

@@ -50,7 +50,8 @@ async def offered(objects: DiskObjects, folder: Path, *things: Thing) -> PackRef
 
 async def test_a_merged_pack_contains_exactly_the_objects_of_its_inputs(objects: DiskObjects, tmp_path: Path) -> None:
     register, things = await with_pushes(objects, 4)
-    loose, named = blob(b"no ref reaches this"), tag(things[2])
+    loose = blob(b"no ref reaches this")
+    named = tag(things[2])
     register = await pushed(objects, register, pack_of(loose, named, things[9]), {"refs/tags/v1": named.oid}, "tag")
     chosen = register.needs(3).packs  # the commits' parents and the tag's target are in packs that are not repacked
     joined = await objects.repacker.join(REPOSITORY, chosen)
@@ -67,7 +68,8 @@ async def test_a_pack_with_a_missing_or_an_extra_object_is_refused(
 ) -> None:
     monkeypatch.setattr(repacker, "NAMES_AT_ONCE", names_at_once)
     register, things = await with_pushes(objects, 3)
-    replaced, extra = register.needs(0).packs, blob(b"smuggled")
+    replaced = register.needs(0).packs
+    extra = blob(b"smuggled")
     await objects.repacker.check(REPOSITORY, await offered(objects, tmp_path, *things), replaced)
     for lost in things:
         lie = await offered(objects, tmp_path, *(thing for thing in things if thing is not lost))

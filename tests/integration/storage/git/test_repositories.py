@@ -207,7 +207,8 @@ async def test_reapplying_a_change_recovers_from_a_crash_at_any_step(
     """Simulates a crash before each file rename in ``node.storage``, one rename at a time."""
     value, commits = await with_commits(objects)
     value = await apply(objects, value, moved(value, {"refs/heads/gone": commits[0]}, txn="before"))
-    folder, kept = objects.path(FOLDER), tmp_path / "kept"
+    folder = objects.path(FOLDER)
+    kept = tmp_path / "kept"
     shutil.copytree(folder, kept)
     things = history(1, b"next")
     real = os.replace
@@ -263,7 +264,8 @@ async def test_a_change_with_missing_objects_is_refused_and_moves_no_ref(objects
 async def test_two_repositories_can_share_one_staged_pack(objects: DiskObjects) -> None:
     things = history(1, os.urandom(TINY_PACK_BYTES_MAX))
     other = RepositoryName("alice", "other")
-    mine, theirs = await created(objects), await created(objects, other)
+    mine = await created(objects)
+    theirs = await created(objects, other)
     async with await receive(objects, pack_of(*things)) as received:
         await received.promote()
     for value in (mine, theirs):
@@ -320,7 +322,8 @@ async def test_a_sync_waits_for_a_concurrent_sync_of_the_same_files(
 ) -> None:
     """A repair syncs concurrently with the node's own syncs. When either sync returns, the files must be durable."""
     await created(objects)
-    begun, go_on = threading.Event(), threading.Event()
+    begun = threading.Event()
+    go_on = threading.Event()
 
     def fsync(path: Path) -> None:
         begun.set()
@@ -394,7 +397,8 @@ def refs_by_git_bytes(folder: Path) -> dict[RefName, str]:
 
 async def test_many_packs_get_a_multi_pack_index_and_stay_intact(objects: DiskObjects, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(store_module, "NEW_PACKS", 4)
-    value, parent = await created(objects), None
+    value = await created(objects)
+    parent = None
     for number in range(9):
         things = history(1, b"%d" % number, parent)
         parent = things[-1]

@@ -82,7 +82,8 @@ async def test_indexing_falls_back_to_one_thread_if_several_threads_run_out_of_m
 ) -> None:
     olds = [blob(bytes([number]) * 20 * MIB) for number in range(4)]
     pack = pack_of(*olds, extra=[ref_delta(old, changed(old)[1]) for old in olds], level=1)
-    started, start = [], IndexPack.start
+    started = []
+    start = IndexPack.start
     monkeypatch.setattr(IndexPack, "start", lambda self, repository: started.append(self) or start(self, repository))
     monkeypatch.setattr(quarantine, "INDEX_THREADS", 4)
     objects = store(tmp_path, 75)

@@ -128,7 +128,9 @@ async def medium(source: DiskObjects) -> tuple[PackRef, InlinePack]:
 
 
 async def test_a_medium_pack_is_staged_on_disk_if_the_buffer_is_half_full(objects: DiskObjects, source: DiskObjects) -> None:
-    first, second, tiny = await medium(source), await medium(source), await small(source)
+    first = await medium(source)
+    second = await medium(source)
+    tiny = await small(source)
     objects._stage.small = SmallPacks(3 * first[0].size_bytes)
     await objects.stage_inline([first, second, tiny, first])
     packs = (first[0], second[0], tiny[0])
@@ -218,7 +220,8 @@ async def test_an_abandoned_partial_download_is_deleted(
     """The partial file may contain a secret that garbage collection is meant to remove (K3)."""
     monkeypatch.setattr(stage_module, "UNPROPOSED_S", 0.2)
     monkeypatch.setattr(stage_module, "REAP_S", 0.0)
-    value, (pack, holder) = await created(objects), await large(source)
+    value = await created(objects)
+    pack, holder = await large(source)
     holder.fail_after = 100_000
     with pytest.raises(NoAnswer):
         await objects.stage_downloaded(pack, holder.read)
@@ -336,7 +339,8 @@ async def test_discarding_a_change_keeps_packs_needed_by_another_change(
     value = await created(objects)
     pack, holder = await large(source)
     await objects.stage_downloaded(pack, holder.read)
-    first, again = moved(value, {}, [pack], "first"), moved(value, {}, [pack], "again")
+    first = moved(value, {}, [pack], "first")
+    again = moved(value, {}, [pack], "again")
     assert await objects.missing(first) == ()
     assert await objects.missing(again) == ()
     await objects.discard(first)
@@ -366,7 +370,8 @@ async def test_applying_a_snapshot_releases_the_staged_packs_of_older_changes(
     """Otherwise a rejoin or a snapshot would leave even replaced or deleted packs staged until the node restarts."""
     monkeypatch.setattr(stage_module, "CONDEMNED_S", -1.0)
     monkeypatch.setattr(stage_module, "REAP_S", 0.0)
-    values, packs = [await created(objects)], []
+    values = [await created(objects)]
+    packs = []
     for _ in range(3):
         pack, holder = await large(source)
         await objects.stage_downloaded(pack, holder.read)
@@ -415,7 +420,9 @@ async def test_a_pack_can_be_read_from_the_repository_and_closed_early(objects: 
 async def test_a_peer_disconnect_while_opening_a_pack_leaks_no_file_handle(
     source: DiskObjects, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    (pack, _), files, real = await large(source), [], source.reader._open
+    pack, _ = await large(source)
+    files = []
+    real = source.reader._open
     loop = asyncio.get_running_loop()
 
     def overtaken(*arguments: Any) -> Any:
@@ -439,7 +446,8 @@ async def test_two_pushes_of_one_transaction_do_not_share_a_folder(objects: Disk
 
 
 async def test_a_cancelled_lookup_does_not_discard_a_needed_pack(objects: DiskObjects, source: DiskObjects) -> None:
-    value, (pack, holder) = await created(objects), await large(source)
+    value = await created(objects)
+    pack, holder = await large(source)
     await objects.stage_downloaded(pack, holder.read)
     change = moved(value, {}, [pack], "accepted")
     assert await objects.missing(change) == ()

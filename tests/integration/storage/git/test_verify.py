@@ -153,7 +153,8 @@ def ref_of(path: Path, index: Path) -> PackRef:
 async def test_a_repair_downloads_a_damaged_pack_even_if_a_copy_is_staged(objects: DiskObjects, part: str) -> None:
     value = await filled(objects)
     path, index = pack_here(objects, value)
-    ref, whole = ref_of(path, index), {False: path.read_bytes(), True: index.read_bytes()}
+    ref = ref_of(path, index)
+    whole = {False: path.read_bytes(), True: index.read_bytes()}
     assert await objects.checker.verify_pack(value.name, ref, spend) is None
     flipped(path if part == "pack" else index, 50)
     found = await objects.checker.verify_pack(value.name, ref, spend)
@@ -219,7 +220,8 @@ async def test_syncing_a_repository_also_syncs_a_repaired_pack(objects: DiskObje
     """A separate sync of the pack could fail. The next check would then trust a pack that looks intact but is not durable."""
     value = await filled(objects)
     path, index = pack_here(objects, value)
-    ref, whole = ref_of(path, index), {False: path.read_bytes(), True: index.read_bytes()}
+    ref = ref_of(path, index)
+    whole = {False: path.read_bytes(), True: index.read_bytes()}
 
     async def right(is_index: bool, offset: int) -> AsyncIterator[bytes]:
         yield whole[is_index][offset:]
@@ -249,7 +251,8 @@ async def test_rescuing_a_repository_takes_it_out_of_service_and_keeps_its_data(
 async def test_a_small_pack_is_intact_only_if_both_of_its_files_are_intact(objects: DiskObjects, which: int) -> None:
     value = await filled(objects)
     files = pack_here(objects, value)
-    ref, path = ref_of(*files), files[which]
+    ref = ref_of(*files)
+    path = files[which]
     right = path.read_bytes()
     path.chmod(0o644)
     for content in (right, b"?" + right[1:], right + b"?", b""):

@@ -112,7 +112,8 @@ STRIKES: list[Strike] = [
 
 async def lived(tmp_path: Path) -> tuple[SqliteJournal, Path, Path]:
     """Returns an open journal, its data directory, and a copy of the directory made before the last promise."""
-    data, old = tmp_path / "data", tmp_path / "old"
+    data = tmp_path / "data"
+    old = tmp_path / "old"
     journal = await asyncio.to_thread(open_, data)
     await journal.epochs.found((journal.identity.journal,), 1)
     await promised(journal, 1)
@@ -184,7 +185,8 @@ async def test_an_older_database_paired_with_an_intact_log_is_detected(
     tmp_path: Path, copied: Callable[[Path, Path], Awaitable[SqliteJournal]], idle: bool
 ) -> None:
     """The log still has the current write count. Without this check, the next startup would trust the outdated database."""
-    data, old = tmp_path / "data", tmp_path / "old"
+    data = tmp_path / "data"
+    old = tmp_path / "old"
     journal = await copied(data, old)
     await promised(journal, 2)
     await checkpoint(journal)
@@ -207,7 +209,9 @@ async def test_a_node_must_rejoin_if_its_database_is_older_than_its_log(
     tmp_path: Path, copied: Callable[[Path, Path], Awaitable[SqliteJournal]], killed: bool
 ) -> None:
     """The log still has the current write count, so peers could not detect this rollback."""
-    data, old, left = tmp_path / "data", tmp_path / "old", tmp_path / "left"
+    data = tmp_path / "data"
+    old = tmp_path / "old"
+    left = tmp_path / "left"
     journal = await copied(data, old)
     await promised(journal, 2)
     await checkpoint(journal)
@@ -224,7 +228,8 @@ async def test_a_node_must_rejoin_if_its_database_is_older_than_its_log(
 
 async def test_a_log_is_not_checkpointed_into_an_older_database(tmp_path: Path) -> None:
     """A checkpoint would give the older database the newest stamp, although that database lacks earlier writes."""
-    data, old = tmp_path / "data", tmp_path / "old"
+    data = tmp_path / "data"
+    old = tmp_path / "old"
     journal = await closed_copy(data, old)
     await promised(journal, 2)
     copy_back_next(journal)
@@ -366,7 +371,8 @@ async def test_journal_files_are_trusted_again_after_they_are_moved_back(tmp_pat
 
 
 async def test_journal_files_are_not_trusted_after_an_older_copy_overwrites_them(tmp_path: Path) -> None:
-    data, old = tmp_path / "data", tmp_path / "old"
+    data = tmp_path / "data"
+    old = tmp_path / "old"
     journal = await closed_copy(data, old)
     await promised(journal, 2)
     await checkpoint(journal)
@@ -384,7 +390,9 @@ async def test_a_journal_is_reopened_only_when_its_disk_is_ready(tmp_path: Path,
     journal, data, old = await lived(tmp_path)
     remove(data, old)
     await journal.check_gone()
-    wants, said, opened = ["a disk", "a disk", ""], list[str](), list[str]()
+    wants = ["a disk", "a disk", ""]
+    said = list[str]()
+    opened = list[str]()
     monkeypatch.setattr(PathGuard, "obstacle", lambda self: wants.pop(0) if wants else "")
 
     def open_late(lost: str) -> SqliteJournal:

@@ -57,7 +57,8 @@ async def test_an_upload_is_refused_if_the_bucket_did_not_store_it(
         monkeypatch.setattr(s3, "SILENCE_S", 0.5)
         server.slow_s = 60.0
     await (bucket := cluster[A].runtime.adapters.bucket).close()
-    bucket._session, server.fault = None, fault
+    bucket._session = None
+    server.fault = fault
     with pytest.raises(BucketFailed):
         await upload(cluster, A, LOGO)
     await until(lambda: server.fired[fault])
@@ -93,7 +94,8 @@ async def test_uploads_are_verified_by_download_if_the_bucket_ignores_checksums(
 async def test_a_batch_request_returns_429_only_for_retryable_bucket_errors(cluster, server, monkeypatch):
     monkeypatch.setattr(s3, "RETRY_PAUSES_S", (0, 0))
     await upload(cluster, A, b"logo")
-    service, config = cluster[A].service, cluster.config(A)
+    service = cluster[A].service
+    config = cluster.config(A)
     app = create_app(service, config, smart_http=SmartHttp(service, config))
     named = [{"oid": file_of(b"logo").sha256, "size": 4}]
 
@@ -170,7 +172,8 @@ async def test_an_expired_session_token_is_reported(server, tmp_path):
 
 
 async def test_renewed_credentials_are_used_without_a_restart(server, tmp_path):
-    file, keys = tmp_path / "credentials", {"AccessKeyId": "key", "SecretAccessKey": "secret"}
+    file = tmp_path / "credentials"
+    keys = {"AccessKeyId": "key", "SecretAccessKey": "secret"}
     settings = {**server.settings, "lfs_access_key": "", "lfs_secret_key": "", "lfs_credentials_file": file}
     profile = "[other]\r\n; a comment\r\n[default]\r\nAWS_ACCESS_KEY_ID=key\r\naws_secret_access_key: 100%\r\n"
     async with InProcessCluster((A,), disks=tmp_path, **settings) as cluster:
@@ -199,7 +202,8 @@ async def test_renewed_credentials_are_used_without_a_restart(server, tmp_path):
 
 
 async def test_only_old_unreferenced_files_are_pruned(cluster: InProcessCluster, server: Bucket) -> None:
-    prefix, bucket = file_of(b"logo").sha256[:2], cluster[B].service.bucket
+    prefix = file_of(b"logo").sha256[:2]
+    bucket = cluster[B].service.bucket
     for _ in range(3):  # each upload gets its own key
         await upload(cluster, A, b"logo")
     for node in cluster.nodes:  # A lagging node would still list an earlier upload.

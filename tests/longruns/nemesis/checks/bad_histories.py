@@ -49,7 +49,8 @@ def parse(lines: str) -> list[Operation]:
 
 
 def _operation(number: int, match: re.Match[str]) -> Operation:
-    kind, answer = _VERB[match["verb"]], match["answer"].split()
+    kind = _VERB[match["verb"]]
+    answer = match["answer"].split()
     reads = kind in (Kind.READ, Kind.LOCAL_READ)
     version = next((int(word[1:]) for word in answer if re.fullmatch(r"v\d+", word)), None)
     said = [word for word in answer if not re.fullmatch(r"v\d+", word)]

@@ -217,11 +217,14 @@ def _in_time(operations: Sequence[Operation]) -> list[Violation]:
     strong = [each for each in operations if each.outcome is Outcome.COMMITTED and each.version is not None]
     ended = sorted((each for each in strong if each.kind is not Kind.LOCAL_READ), key=lambda each: each.end)
     found: list[Violation] = []
-    at, floor, last = 0, 0, None
+    at = 0
+    floor = 0
+    last = None
     for each in sorted(strong, key=lambda each: each.start):
         while at < len(ended) and ended[at].end < each.start:
             if (ended[at].version or 0) > floor:
-                floor, last = ended[at].version or 0, ended[at]
+                floor = ended[at].version or 0
+                last = ended[at]
             at += 1
         needed = floor + 1 if each.writes else floor
         if each.kind is not Kind.LOCAL_READ and (each.version or 0) < needed:

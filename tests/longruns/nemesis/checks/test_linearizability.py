@@ -63,7 +63,8 @@ def test_the_verdict_is_undecided_when_there_are_too_many_configurations() -> No
 
 
 def test_objects_are_checked_independently() -> None:
-    good, bad = calls_of(GOOD[1].operations), calls_of(BAD[0].operations)
+    good = calls_of(GOOD[1].operations)
+    bad = calls_of(BAD[0].operations)
     findings = check_each(MODEL, {"good": good, "bad": bad})
     assert {name: each.verdict for name, each in findings.items()} == {
         "good": Verdict.LINEARIZABLE,

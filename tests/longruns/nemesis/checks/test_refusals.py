@@ -92,7 +92,8 @@ def test_a_forwarded_request_or_a_possible_repeat_may_fail_with_any_one_node(rea
 
 
 def test_a_push_through_the_balancer_may_fail_with_its_answer_or_with_the_node_of_its_repeat():
-    dropped, repeated = request(posts=(Post(1, dropped="drop-part"),)), request(posts=(Post(1), Post(2)))
+    dropped = request(posts=(Post(1, dropped="drop-part"),))
+    repeated = request(posts=(Post(1), Post(2)))
     assert check_refusals([dropped, repeated], []).unjustified == [repeated]
     assert check_refusals([repeated], [down(2)]).justified == 1
 

@@ -59,7 +59,9 @@ class LoadRun:
     """One run on one repository."""
 
     def __init__(self, cluster: Cluster, load: LoadOptions) -> None:
-        self.cluster, self.load, self.name = cluster, load, cluster.create()
+        self.cluster = cluster
+        self.load = load
+        self.name = cluster.create()
         self.counts: Counter[str] = Counter()
         self.violations: list[str] = []
         self._upkeep: list[tuple[float, float]] = []
@@ -73,11 +75,13 @@ class LoadRun:
 
     def read(self, number: int) -> None:
         """Repeatedly clones and then fetches three times. git verifies that all reachable objects have arrived."""
-        node, copy = NODES[number % len(NODES)], self.cluster.folder / f"reader-{number}"
+        node = NODES[number % len(NODES)]
+        copy = self.cluster.folder / f"reader-{number}"
         for turn in count():
             if self.over.is_set():
                 return
-            before, kind = self._turns[node], "fetch" if turn % 4 and copy.exists() else "clone"
+            before = self._turns[node]
+            kind = "fetch" if turn % 4 and copy.exists() else "clone"
             if kind == "clone":
                 shutil.rmtree(copy, ignore_errors=True)
             words = ("-C", str(copy), "fetch", "-p") if kind == "fetch" else ("clone", "--mirror", self.url(node), str(copy))
@@ -141,7 +145,8 @@ class LoadRun:
         return 0 < shown <= PACKS_MAX and len(first) == 2 * shown and all(other == first for other in others)
 
     def run(self) -> dict[str, Any]:
-        load, began_at = self.load, time.monotonic()
+        load = self.load
+        began_at = time.monotonic()
         lanes = [Lane([self.client(number)], f"b{number}", load.pause) for number in range(load.pushers)]
         lanes[0].once()  # create the default branch, which cannot be deleted
         with ThreadPoolExecutor(load.readers + 3) as pool:
@@ -221,7 +226,8 @@ def main() -> int:
     parser = argparse.ArgumentParser(prog="python -m tests.longruns.nemesis.standalone.busy_day", description=__doc__)
     for name, usual in vars(LoadOptions()).items():
         parser.add_argument(f"--{name.replace('_', '-')}", type=type(usual), default=usual, help=f"({usual})")
-    load, folder = LoadOptions(**vars(parser.parse_args())), Path(tempfile.mkdtemp(prefix="busy-day-"))
+    load = LoadOptions(**vars(parser.parse_args()))
+    folder = Path(tempfile.mkdtemp(prefix="busy-day-"))
     sys.stderr.write(f"the cluster is in {folder}; it stays there if the run fails\n")
     result = busy_day(folder, load)
     sys.stdout.write(json.dumps(result, indent=2) + "\n")

@@ -114,7 +114,8 @@ class Run:
         for name in (*self.names, *SECRET):
             self._cluster.create(name)
         bob = {"Authorization": f"Bearer {self._ask('POST', '/tokens', {'for': 'bob', 'name': 'x', 'may': 'all'})['token']}"}
-        url, hook = self._cluster.node(1).url, {"name": "ci", "repos": ["acme/*"]}
+        url = self._cluster.node(1).url
+        hook = {"name": "ci", "repos": ["acme/*"]}
         assert request(url, "POST", "/hooks", body={**hook, "url": trap}, headers=bob).status == 422
         self._judge.secret = request(url, "POST", "/hooks", body={**hook, "url": receiver}, headers=bob).body["secret"]
         patch = {"acme": {"members": {"bob": None}}, "hook:trap": {"url": trap, "repos": ["*"], "by": "operator", "since": 0}}
@@ -204,7 +205,8 @@ def run(options: argparse.Namespace) -> dict[str, Any]:
             pushing = pool.map(done.push, [range(first, options.pushes, CLIENTS) for first in range(CLIENTS)])
             done.disturb(receiver)
             list(pushing)
-            truth, judge.well = done.truth(), True
+            truth = done.truth()
+            judge.well = True
             behind = sum(judge.highest[name] < version for name, (version, _) in truth.items())
             receiver.come()
             back_at = time.monotonic()

@@ -69,7 +69,8 @@ class Client:
         while not used:
             used = self._reads(secret, self._node()) == 200 and self._pushes(secret, self._node(), label)
         self._until_done("PATCH", "/access", {self.name: {"tokens": {label: None, f"{label}~": None}}})
-        revoked_at, last = time.monotonic(), 0.0
+        revoked_at = time.monotonic()
+        last = 0.0
         while (after := time.monotonic() - revoked_at) < WATCHED_S:
             url = self._node()
             push = self._chance.random() < 0.5
@@ -105,9 +106,11 @@ class Client:
         try:
             connection.request(method, path, body, headers)
             answer = connection.getresponse()
-            status, said = answer.status, answer.read()
+            status = answer.status
+            said = answer.read()
         except (OSError, HTTPException):
-            status, said = 0, b""
+            status = 0
+            said = b""
         finally:
             connection.close()
         with self._seen.lock:
@@ -130,8 +133,10 @@ def disturb(cluster: Lab, seen: Seen, seed: int, over: threading.Event) -> None:
     """Injects faults into one node at a time. Some faults last long enough for the node's cached permissions to expire."""
     chance = random.Random(seed)
     while not over.is_set():
-        node, fault = chance.choice(cluster.nodes), chance.choice(FAULTS)
-        process, lasts_s = processes.running(node), chance.uniform(2.0, 14.0)
+        node = chance.choice(cluster.nodes)
+        fault = chance.choice(FAULTS)
+        process = processes.running(node)
+        lasts_s = chance.uniform(2.0, 14.0)
         assert process is not None
         seen.faults[fault] += 1
         if fault == "cut off":
@@ -158,7 +163,8 @@ def main() -> int:
     parser.add_argument("--json", action="store_true")
     options = parser.parse_args()
     os.environ["GITQUORUM_DRILLS"] = "true"
-    seen, over = Seen(), threading.Event()
+    seen = Seen()
+    over = threading.Event()
     with lab(access="tokens") as cluster, ThreadPoolExecutor(CLIENTS + 1) as pool:
         clients = list(pool.map(lambda n: Client(cluster, seen, n, options.seed), range(min(CLIENTS, options.count))))
         disturbing = pool.submit(disturb, cluster, seen, options.seed, over)

@@ -95,7 +95,8 @@ class Rounds:
     def _judge(self, name: str, pushed: Pushed) -> None:
         found = re.search(r"/transactions/\S+", pushed.reason)
         assert found, pushed.reason
-        node, address = self._chance.choice(NODES), found[0]
+        node = self._chance.choice(NODES)
+        address = found[0]
         self.counts["not known by its id alone"] += get(self._cluster.node(node).url, address.partition("?")[0]).status == 404
         outcome, how = self._ask(node, address)
         self.counts[outcome] += 1
@@ -137,7 +138,8 @@ def main() -> int:
     parser.add_argument("--seed", type=int, default=1)
     options = parser.parse_args()
     with lab(options.broker) as cluster:
-        rounds, unknowns = Rounds(cluster, options.seed), 0
+        rounds = Rounds(cluster, options.seed)
+        unknowns = 0
         for number, fault in zip(range(options.count + 10), cycle(FAULTS)):  # a round may produce no unknown outcome
             rounds.play(fault, options.together, rival=number % 2 == 1)
             unknowns = sum(rounds.counts[outcome] for outcome in ("committed", "aborted", "not known"))

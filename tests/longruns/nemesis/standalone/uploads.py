@@ -29,7 +29,10 @@ from tests.support.fakes.s3 import Bucket, bucket
 from tests.support.values.lfs import file_of
 from tests.support.waiting import wait
 
-NAME, NODES, CLIENTS, TRIES = "ada/films", (1, 2, 3), 3, 60
+NAME = "ada/films"
+NODES = (1, 2, 3)
+CLIENTS = 3
+TRIES = 60
 BUCKET_FAULTS = ("killed", "slow", "full", "damages")
 EXTRA_UPLOADS_MAX = 500
 """Kills follow the clock, so a fast machine may finish early. It then goes on uploading until a disk has been lost."""
@@ -37,7 +40,9 @@ EXTRA_UPLOADS_MAX = 500
 
 class Run:
     def __init__(self, cluster: Lab, seed: int, mb: float) -> None:
-        self.cluster, self.seed, self.mb = cluster, seed, mb
+        self.cluster = cluster
+        self.seed = seed
+        self.mb = mb
         self.acknowledged: list[LargeFile] = []
         self.counts: Counter[str] = Counter()
         self.wrong: list[str] = []
@@ -50,7 +55,8 @@ class Run:
         content = rng.randbytes(1000) * int(1000 * rng.uniform(min(1, self.mb), self.mb))
         file = file_of(content)
         for _ in range(TRIES):
-            wipes, status = self.counts["disks lost"], 0
+            wipes = self.counts["disks lost"]
+            status = 0
             with closing(connection_to(self.cluster.node(rng.choice(NODES)).url, 40)) as to, suppress(OSError, HTTPException):
                 to.request("PUT", f"/{NAME}.git/info/lfs/objects/{file.sha256}", content)
                 status = to.getresponse().status
@@ -116,9 +122,11 @@ def main() -> int:
     with ExitStack() as stack:
         if server := stack.enter_context(bucket()) if options.bucket else None:
             os.environ.update({f"GITQUORUM_{name.upper()}": value for name, value in server.settings.items()})
-        cluster, clients = stack.enter_context(lab()), stack.enter_context(ThreadPoolExecutor(CLIENTS + 2))
+        cluster = stack.enter_context(lab())
+        clients = stack.enter_context(ThreadPoolExecutor(CLIENTS + 2))
         cluster.create(NAME)
-        run, enough = Run(cluster, options.seed, options.mb), threading.Event()
+        run = Run(cluster, options.seed, options.mb)
+        enough = threading.Event()
         faults = [clients.submit(run.kill, enough, options.kill_every)]
         faults += [clients.submit(run.hurt, server, enough, options.kill_every)] if server else []
         try:

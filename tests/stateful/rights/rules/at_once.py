@@ -23,7 +23,8 @@ def add_an_account_twice(s):
 
 @rule(2)
 def rename_an_owner_that_gets_a_repository(s):
-    owner, number = s.owner(), next(s.numbers)
+    owner = s.owner()
+    number = next(s.numbers)
     name = f"{s.model.name_of(owner)}/arrived-{number}"
     moving = commands.rename_repository(s.name(s.repository()), name)
     perform(s, owners.rename_owner(s, owner), moving if s.chance(0.7) else commands.fork(TEMPLATE, name, number, TEMPLATE_REFS))
@@ -32,7 +33,8 @@ def rename_an_owner_that_gets_a_repository(s):
 @rule(1)
 def edit_during_a_rename(s):
     repository = s.writable_repository()
-    name, choose = s.model.name_of(repository), s.pick((repositories.grant, protection.protect, credentials.create_token))
+    name = s.model.name_of(repository)
+    choose = s.pick((repositories.grant, protection.protect, credentials.create_token))
     s.prefer(repository)
     perform(s, commands.rename_repository(name, f"{name.partition('/')[0]}/moved-{next(s.numbers)}"), choose(s))
 
@@ -51,7 +53,8 @@ def demote_each_other(s):
 
 @rule(1)
 def create_a_token_while_leaving(s):
-    account, repository = s.pick(each for each in s.model.living("user") if not s.model[each].disabled), s.name(s.repository())
+    account = s.pick(each for each in s.model.living("user") if not s.model[each].disabled)
+    repository = s.name(s.repository())
     perform(s, commands.grant(repository, name := s.model.name_of(account), "admin")._replace(by=OPERATOR))
     creating = commands.create_token(repository, f"token-{next(s.numbers)}", "write")._replace(by=_token_of(s, account))
     perform(s, depart("user", "disable", name, revoke=True), creating)

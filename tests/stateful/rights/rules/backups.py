@@ -77,7 +77,9 @@ def restore_a_new_cluster(s):
     model.names = {name: each for name, each in model.names.items() if each in model.owners}
     for number in model.having():
         model.register(number)
-    s.backups, s.pushes, s.clusters = [], [], s.clusters + 1
+    s.backups = []
+    s.pushes = []
+    s.clusters = s.clusters + 1
     s.require_as_modeled("after the restore")
 
 
@@ -92,13 +94,15 @@ def roll_back_and_restore_the_rights(s):
     with cluster.shut_down():
         cluster.copy_folder(cluster.folder / "cold", cluster.home.folder)
     cluster.must("restore", _folder(s), "--accounts")
-    s.backups, s.clusters = [], s.clusters + 1
+    s.backups = []
+    s.clusters = s.clusters + 1
     s.require_as_modeled("after restore --accounts")
 
 
 def _restoring(s, number, saved):
     first, last = s.backups[number]
-    copy, owner = next(s.numbers), last[saved].owner
+    copy = next(s.numbers)
+    owner = last[saved].owner
     name = f"{s.model.name_of(owner)}/{last[saved].name}"
     options = ["--number", str(number + 1), "--only", s.pick((name, last.name_of(saved)))]
     if s.model.is_taken(name):

@@ -44,6 +44,7 @@ def change_logins_at_once(s):
         if subject not in s.model.logins:
             perform(s, commands.link(s.name(account), subject, add=True))
     perform(s, *(commands.unlink(s.name(account), subject) for subject in subjects[:2] or [None]))
-    subject, other = s.pick(subjects), s.pick(s.model.living("user"))
+    subject = s.pick(subjects)
+    other = s.pick(s.model.living("user"))
     second = commands.link(s.name(other), s.pick(subjects) if other == account else subject, add=True)
     perform(s, commands.link(s.name(account), subject, add=True), second)

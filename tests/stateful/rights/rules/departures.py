@@ -33,7 +33,8 @@ def leave_after_a_preview(s):
 @rule(2)
 def hand_over_a_rule(s):
     """The only account that a rule names leaves. It or its successor may have been renamed since the rule was made."""
-    repository, leaver = s.repository(), s.pick(each for each in s.model.living("user") if not s.model[each].disabled)
+    repository = s.repository()
+    leaver = s.pick(each for each in s.model.living("user") if not s.model[each].disabled)
     lists = {field: [s.name(leaver)] for field in ("push", "force")[: s.pick((1, 2))]}
     perform(s, commands.protect(s.name(repository), RELEASES, **lists)._replace(by=OPERATOR))
     if s.chance(0.3):

@@ -11,11 +11,14 @@ from tests.stateful.scenario import NoEffect
 
 @rule(2)
 def export_edit_and_import(s):
-    records, model, file = s.cluster.must("access", "export").json, s.model, s.cluster.folder / "access.json"
+    records = s.cluster.must("access", "export").json
+    model = s.model
+    file = s.cluster.folder / "access.json"
     repository, group, account = (model.name_of(each) for each in (s.repository(), s.group(), s.account()))
     edits = []
     for record, field, command in (repository, "grants", commands.grant), (group, "members", commands.set_member):
-        roles, role = records.setdefault(record, {}).setdefault(field, {}), s.pick((*ROLES, "none"))
+        roles = records.setdefault(record, {}).setdefault(field, {})
+        role = s.pick((*ROLES, "none"))
         for name in model.names_of(model.names[account]):
             roles.pop(name, None)
         roles |= {account: role} if role != "none" else {}

@@ -37,7 +37,8 @@ def ask_by_a_former_name(s):
 @rule(1)
 def undelete_after_a_rename(s):
     repository = s.writable_repository()
-    old, owner = _rename(s, repository), s.model[repository].owner
+    old = _rename(s, repository)
+    owner = s.model[repository].owner
     perform(s, commands.delete(old)._replace(by=OPERATOR))
     perform(s, owners.rename_owner(s, owner))
     perform(s, commands.undelete([old], repository, s.model.name_of(repository)))
@@ -46,9 +47,12 @@ def undelete_after_a_rename(s):
 @rule(2)
 def investigate_a_leak(s):
     """A token pushes and creates another one. Then its account and the repository are renamed, and nothing may be hidden."""
-    account, repository = s.pick(each for each in s.model.living("user") if not s.model[each].disabled), s.writable_repository()
-    old, leaked = s.model.name_of(account), Credential("token", f"token-{next(s.numbers)}")
-    middle, made = _rename(s, repository), f"token-{next(s.numbers)}"
+    account = s.pick(each for each in s.model.living("user") if not s.model[each].disabled)
+    repository = s.writable_repository()
+    old = s.model.name_of(account)
+    leaked = Credential("token", f"token-{next(s.numbers)}")
+    middle = _rename(s, repository)
+    made = f"token-{next(s.numbers)}"
     for command in commands.create_token(old, leaked.name, "all"), commands.grant(middle, old, "admin"):
         perform(s, command._replace(by=OPERATOR))
     perform(s, commands.create_token(middle, made, "read")._replace(by=leaked))

@@ -18,7 +18,8 @@ MARKER = "refs/gitquorum/incomplete/restore/x"
 def protect(s):
     """Makes a rule, or changes one that requires a status."""
     repository = s.repository()
-    target, pattern = _owner_of(s, repository) if s.chance(0.35) else repository, s.pick(PATTERNS)
+    target = _owner_of(s, repository) if s.chance(0.35) else repository
+    pattern = s.pick(PATTERNS)
     existing = [each for each, found in s.model[target].rules.items() if found.statuses]
     options = {field: _names(s) for field in ("push", "force") if s.chance(0.5)}
     if s.chance(0.5):
@@ -38,8 +39,10 @@ def unprotect(s):
 @rule(3)
 def report_and_push(s):
     """Several credentials report on a commit, among them a limited token, and the commit is then pushed to a protected ref."""
-    repository, label = s.writable_repository(), f"token-{next(s.numbers)}"
-    name, bot = s.model.name_of(repository), Credential("token", label)
+    repository = s.writable_repository()
+    label = f"token-{next(s.numbers)}"
+    name = s.model.name_of(repository)
+    bot = Credential("token", label)
     _configure(s, commands.create_token(name, label, "write", ("refs/heads/bot/*",)))
     reporters = s.pick((["ada"], ["ada"], ["ada", *_names(s)], [f"token:{label}"]))
     _open_releases(s, repository)

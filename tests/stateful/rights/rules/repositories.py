@@ -34,7 +34,8 @@ def create_repository(s):
 
 @rule(1)
 def fork_as_a_member(s):
-    number, group = next(s.numbers), s.group()
+    number = next(s.numbers)
+    group = s.group()
     forking = commands.fork_as_member(s.name(s.repository()), f"{s.name(group)}/fork-{number}", number)
     members = [each for each in s.credentials() if s.holder_of(each) in s.model[group].members]
     perform(s, forking._replace(by=s.pick(members)))
@@ -62,7 +63,8 @@ def undelete_repository(s):
     if not s.model.having("trash"):
         perform(s, commands.delete(s.model.name_of(s.repository()))._replace(by=OPERATOR))
     number = s.pick(s.model.having("trash"))
-    name, owner = s.model.name_of(number), s.model[number].owner
+    name = s.model.name_of(number)
+    owner = s.model[number].owner
     keys = [each["id"] for each in s.read("/-/trash")["repositories"] if each["repo_id"] == name]
     if len(keys) > 1:
         raise NoEffect  # the model does not know the IDs of namesakes

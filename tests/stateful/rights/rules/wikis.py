@@ -10,7 +10,8 @@ from tests.stateful.scenario import require
 
 @rule(1)
 def change_a_repository_with_a_wiki(s):
-    numbers, account = (next(s.numbers), next(s.numbers)), s.model.name_of(s.account())
+    numbers = (next(s.numbers), next(s.numbers))
+    account = s.model.name_of(s.account())
     name, moved = (f"{s.model.name_of(owner)}/{word}-{numbers[0]}" for owner, word in ((s.owner(), "old"), (s.group(), "new")))
     for number, each in zip(numbers, (name, f"{name}.wiki"), strict=True):
         perform(s, commands.fork(TEMPLATE, each, number, TEMPLATE_REFS)._replace(by=OPERATOR))

@@ -8,7 +8,8 @@ from api.git.budget import BYTES_MAX, SMALL_BYTES, WAIT_S, Budget, Share
 from node.ports.errors import Busy
 from tests.support.in_process.runtime import simulated
 
-LARGE, MOST = 2 * SMALL_BYTES, BYTES_MAX // 4
+LARGE = 2 * SMALL_BYTES
+MOST = BYTES_MAX // 4
 
 
 @simulated
@@ -26,7 +27,8 @@ async def test_an_exhausted_budget_blocks_only_large_requests() -> None:
 
 @simulated
 async def test_concurrent_requests_that_arrive_in_pieces_do_not_block_each_other() -> None:
-    budget, most_held = Budget(MOST, 100), 0
+    budget = Budget(MOST, 100)
+    most_held = 0
 
     async def request() -> None:
         nonlocal most_held

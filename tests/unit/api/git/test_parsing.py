@@ -17,7 +17,8 @@ from node.protocol.model.ids import ZERO_OID, Oid, RefName, TxnId
 from node.service.write.command import Command, select
 from tests.support.fakes.service import committed
 
-A, B = Oid("a" * 40), Oid("b" * 40)
+A = Oid("a" * 40)
+B = Oid("b" * 40)
 OIDS = st.sampled_from([A, B, ZERO_OID])
 NAMES = st.binary(min_size=1, max_size=40).filter(lambda ref: b"\x00" not in ref and b"\n" not in ref)
 REFS = NAMES.map(lambda ref: ref.decode("utf-8", "surrogateescape"))
@@ -43,7 +44,9 @@ def parse(data: bytes, bytes_max: int = 1 << 20) -> tuple[CommandList | None, by
 @given(COMMANDS, st.integers(1, 50), st.binary(max_size=100))
 def test_commands_are_parsed_regardless_of_chunk_boundaries(commands: list[Command], size: int, pack: bytes) -> None:
     data = encoded(commands) + pack
-    parser, request, fed = PushRequestParser(1 << 20), None, 0
+    parser = PushRequestParser(1 << 20)
+    request = None
+    fed = 0
     while request is None:
         request = parser.feed(data[fed : fed + size])
         fed += size

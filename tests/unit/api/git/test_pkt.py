@@ -21,7 +21,8 @@ def stripped(lines: list[bytes | Special]) -> list[bytes | Special]:
 
 
 def parsed(pieces: list[bytes], bytes_max: int = 1 << 30) -> tuple[list[bytes | Special], bytes]:
-    parser, found = PktParser(bytes_max), []
+    parser = PktParser(bytes_max)
+    found = []
     for piece in pieces:
         parser.feed(piece)
         while (packet := parser.next_packet()) is not None:

@@ -15,7 +15,9 @@ def with_refs(register, *names):
 
 
 async def test_refs_are_sorted_once_per_version_and_hidden_refs_are_omitted(monkeypatch):
-    sort, sorts, pages = ref_pages.visible, [], ref_pages.RefPages()
+    sort = ref_pages.visible
+    sorts = []
+    pages = ref_pages.RefPages()
     monkeypatch.setattr(ref_pages, "REFS_INLINE_MAX", 1)
     monkeypatch.setattr(ref_pages, "visible", lambda refs: sorts.append(1) or sort(refs))
     register = with_refs(Register(RepoId("a/b"), VOTERS, refs=EMPTY), "refs/tags/b", "refs/home/3/tags/b", "refs/heads/a")

@@ -283,7 +283,9 @@ async def test_the_http_status_of_a_deletion_reflects_its_outcome(
 async def test_the_repository_list_is_paginated_with_a_cursor_and_a_link_header(app: Any) -> None:
     for n in range(5):
         await create(app, f"alice/p{n}")
-    target, seen, pages = "/repos?limit=2", [], 0
+    target = "/repos?limit=2"
+    seen = []
+    pages = 0
     while target:
         answer = await ask(app, "GET", target)
         seen += [one["repo_id"] for one in answer.json["repositories"]]
@@ -382,7 +384,8 @@ async def test_a_replayed_response_takes_its_votes_from_the_certificate(service:
 
 
 async def test_a_transaction_lookup_uses_the_base_version_from_the_url(app: Any, service: FakeService) -> None:
-    txn, base = TxnId("tx-1"), Base(RepoId("alice/project"), 41)
+    txn = TxnId("tx-1")
+    base = Base(RepoId("alice/project"), 41)
     address = transaction_path(Outcome(OutcomeKind.UNKNOWN, txn, base=base))
     assert address == "/transactions/tx-1?repo=alice/project&base=41"
     assert (await ask(app, "GET", address)).status == 404

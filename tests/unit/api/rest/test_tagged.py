@@ -62,7 +62,8 @@ async def test_a_change_produces_a_new_etag(app: Any) -> None:
 
 
 async def test_a_revoked_client_is_refused_even_if_it_has_a_cached_response(app: Any, service: FakeService) -> None:
-    accounts, bob = {"ada": user("ada"), "bob": user("bob")}, {"Authorization": "Bearer bob-read"}
+    accounts = {"ada": user("ada"), "bob": user("bob")}
+    bob = {"Authorization": "Bearer bob-read"}
     service.access = FakeAccess(access({**accounts, "ada/web": {"grants": {"bob": "read"}}}))
     tag = (await ask(app, "GET", REPO, headers=bob)).headers["etag"]
     service.access = FakeAccess(access(accounts))

@@ -13,7 +13,8 @@ from node.protocol.model.names import RepositoryName
 from tests.support.in_process.runtime import NAME, A, B, C, InProcessCluster, simulated
 from tests.support.values.access import user
 
-OPERATOR, EVE = Credential(operator=A), Credential.of("eve-all")
+OPERATOR = Credential(operator=A)
+EVE = Credential.of("eve-all")
 OWN = RepositoryName.parse("eve/own")
 NONE = TxnId("none")
 BEATS = ("Ping", "Pong")

@@ -21,7 +21,8 @@ class Wire(asyncio.Transport, asyncio.Protocol):
 
     def __init__(self):
         super().__init__()
-        self.sent, self.received = ssl.MemoryBIO(), b""
+        self.sent = ssl.MemoryBIO()
+        self.received = b""
 
     def write(self, data):
         self.sent.write(data)
@@ -45,7 +46,8 @@ class Nodes:
 
     def connect(self, context, server):
         """Connects a client that sends seven bytes at a time. Returns the server's classification of that client."""
-        wire, outgoing = Wire(), ssl.MemoryBIO()
+        wire = Wire()
+        outgoing = ssl.MemoryBIO()
         layer = TlsLayer(self.certificate.context, wire, server)
         layer.connection_made(wire)
         client = context.wrap_bio(wire.sent, outgoing, server_hostname="localhost")
@@ -92,6 +94,7 @@ def test_a_certificate_with_a_listed_name_but_another_key_is_refused(nodes, monk
 
 def test_a_client_that_offers_the_peer_protocol_without_a_certificate_is_refused(nodes):
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-    context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
+    context.check_hostname = False
+    context.verify_mode = ssl.CERT_NONE
     context.set_alpn_protocols([ALPN])
     assert nodes.connect(context, nodes.b) == "refused"

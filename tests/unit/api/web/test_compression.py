@@ -13,5 +13,6 @@ from api.web.frame import KEPT_BYTES, gzipped
 def test_each_viewer_gets_their_own_header_and_footer(size: int) -> None:
     middle = random.randbytes(size // 2).hex().encode()
     for before, after in ((b"<ada>" + middle[:50], b"</ada>"), (b"<bob>", middle[-50:]), (b"", b"")):
-        answer, first_member = gzipped(before, middle, after), zlib.decompressobj(wbits=31)
+        answer = gzipped(before, middle, after)
+        first_member = zlib.decompressobj(wbits=31)
         assert gzip.decompress(answer) == first_member.decompress(answer) == before + middle + after

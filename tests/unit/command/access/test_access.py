@@ -344,7 +344,8 @@ def test_a_branch_can_be_protected_using_its_short_name(node: AccessNode, capsys
 
 
 def test_authorizing_a_ci_job_again_replaces_its_required_claims(node: AccessNode, capsys: Capture) -> None:
-    name, job = "alice/project", {"issuer": "github", "subject": "repo:octo/web"}
+    name = "alice/project"
+    job = {"issuer": "github", "subject": "repo:octo/web"}
     jobs.admit(node.url, name, "deploy", Recorder(), **job, claims=["repository_id=456", "event_name=push"], may="write")
     jobs.admit(node.url, name, "deploy", Recorder(), **job, claims=["repository_id=457"], may="read")
     jobs.show(node.url, name, Output())
@@ -394,10 +395,12 @@ def test_overlapping_protection_rules_are_reported(node: AccessNode, pattern: st
 
 def test_the_log_describes_each_change_in_words(node: AccessNode, capsys: Capture) -> None:
     def change(record: str, before: Any, after: Any, problem: str = "") -> dict[str, Any]:
-        at, actor = "2027-06-01T08:15:30.123000Z", "ada/laptop"
+        at = "2027-06-01T08:15:30.123000Z"
+        actor = "ada/laptop"
         return {"at": at, "actor": actor, "record": record, "before": before, "after": after, "problem": problem}
 
-    token, new = {"sha256": "1", "may": "all", "ends": "2027-06-01"}, {"sha256": "2"}
+    token = {"sha256": "1", "may": "all", "ends": "2027-06-01"}
+    new = {"sha256": "2"}
     job = {"issuer": "github", "sub": "repo:octo/web"}
     last = [
         change("bob", {"kind": "user"}, {"kind": "user", "admin": True, "tokens": {"ci": token, "pc": {"sha256": "1"}}}),

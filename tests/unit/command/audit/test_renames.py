@@ -24,7 +24,8 @@ NAMES = ("bob", "rob", "bo")
 async def live(recorded):
     """Renames bob twice and then back to his second name. He pushes and edits his repository under each name."""
     async with InProcessCluster((A,), access="tokens") as cluster:
-        service, bob = cluster[A].service, Credential.of("bob-all")
+        service = cluster[A].service
+        bob = Credential.of("bob-all")
         await service.edits.edit(OPERATOR, {"bob": user("bob")})
         await service.names.create(RepositoryName.parse("bob/web"), by=bob, head=None, key=None)
         for name, following in zip(NAMES, ("rob", "bo", "rob"), strict=True):

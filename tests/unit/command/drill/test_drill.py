@@ -151,7 +151,8 @@ class Told:
 
     def end(self) -> None:
         """Waits until both lanes have pushed during the fault, because a stall can use up the whole hold time."""
-        now, since = time.monotonic(), self._scene.pushes_since
+        now = time.monotonic()
+        since = self._scene.pushes_since
         wait(lambda: since(now, "node-1") and len(since(now, "node-2", "node-3")) > 5, what="both lanes push", pause_s=0.005)
         self._scene.log.append("end")
         self._scene.fates.pop("node-1", None)
@@ -279,7 +280,8 @@ class Ledger:
         self.outcomes: dict[str, str] = {}
 
         def read(history: drill_doubts.NodeHistory) -> bool:
-            history.version, history.oids = self.version, set(self.oids)
+            history.version = self.version
+            history.oids = set(self.oids)
             return True
 
         monkeypatch.setattr(drill_doubts.NodeHistory, "read", read)
@@ -316,13 +318,16 @@ def test_a_push_sent_to_a_dead_node_counts_as_uncommitted_two_versions_later(mon
 
 
 def test_a_push_presumed_lost_is_reported_as_committed_if_it_appears_later(monkeypatch: pytest.MonkeyPatch) -> None:
-    ledger, doubts, push = Ledger(monkeypatch), Doubts(OTHERS, "a/b", "n"), pushed(fate=Fate.UNKNOWN)
+    ledger = Ledger(monkeypatch)
+    doubts = Doubts(OTHERS, "a/b", "n")
+    push = pushed(fate=Fate.UNKNOWN)
     doubts.add(push)
     for version in (5, 7):
         ledger.version = version
         doubts.poll()
     assert doubts.all()[0].outcome == "never committed"
-    ledger.version, ledger.oids = 8, {push.new}
+    ledger.version = 8
+    ledger.oids = {push.new}
     doubts.start()
     assert [doubt.outcome for doubt in doubts.close(True)] == ["committed"]
 

@@ -100,7 +100,8 @@ def test_an_explicitly_requested_broker_is_not_replaced_by_another(
 def test_a_cluster_starts_even_if_its_previous_broker_is_unreachable(home, cluster):
     (port,) = sockets.free_ports(1)
     url = f"amqp://a:b@127.0.0.1:{port}/"
-    cluster, output = home.save_broker(cluster, BrokerChoice("url", url, port)), Recorder()
+    cluster = home.save_broker(cluster, BrokerChoice("url", url, port))
+    output = Recorder()
     assert brokers.choose(home, cluster, url, output) == cluster
     assert not brokers.restart(brokers.broker_of(home, cluster), output)
     assert sum("messages go over HTTP" in line for line in output.said) == 2

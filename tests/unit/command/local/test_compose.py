@@ -79,7 +79,8 @@ def test_the_nodes_run_as_the_owner_of_the_keys_and_never_as_root(
 
 def test_a_second_run_reports_that_nothing_changed(project: Path) -> None:
     made(project)
-    before, output = everything(project), Recorder()
+    before = everything(project)
+    output = Recorder()
     assert init_compose(project, ComposeOptions(), output) == {"made": []}
     assert everything(project) == before
     assert output.said[0].startswith("nothing is missing")
@@ -87,7 +88,8 @@ def test_a_second_run_reports_that_nothing_changed(project: Path) -> None:
 
 def test_options_that_conflict_with_existing_files_are_reported(project: Path) -> None:
     made(project, images={"RABBITMQ_IMAGE": "mine"})
-    before, output = everything(project), Recorder()
+    before = everything(project)
+    output = Recorder()
     options = ComposeOptions(base_port=3002, management_port=9999, name="other", images={"RABBITMQ_IMAGE": "theirs"})
     assert init_compose(project, options, output) == {"made": []}
     assert everything(project) == before

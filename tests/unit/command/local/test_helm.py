@@ -34,7 +34,8 @@ def init(*words):
 
 def test_adding_nodes_preserves_the_existing_keys_and_helm_values():
     assert init("dev/git", "--url", "https://git.example.org/") == Exit.OK
-    before, ca = {**json.loads(VALUES.read_text()), "mesh": "istio"}, Path("git-helm/keys/ca.pem").read_bytes()
+    before = {**json.loads(VALUES.read_text()), "mesh": "istio"}
+    ca = Path("git-helm/keys/ca.pem").read_bytes()
     VALUES.write_text(json.dumps(before), encoding="utf-8-sig")
     assert init("dev/git", "--nodes", "5") == init("dev/git") == Exit.OK
     keys = [public_text(read_private(Path(f"git-helm/keys/git-{pod}.pem"))) for pod in range(5)]
@@ -57,7 +58,8 @@ def test_repeating_the_removed_option_does_not_replace_a_node_twice(capsys):
     change_values(replicaCount=3)
     first = json.loads(VALUES.read_text())["publicKeys"]
     assert init("dev/git", "--removed", "git-3") == Exit.OK
-    second, said = public_key("keys/git-3.pem"), capsys.readouterr().err
+    second = public_key("keys/git-3.pem")
+    said = capsys.readouterr().err
     assert all(words in said for words in ("the new node git-3-2", "pvc/data-git-3", "raise it to run 4 pods"))
     assert init("dev/git", "--removed", "git-3") == Exit.OK
     assert "pvc" not in capsys.readouterr().err, "the volume may be the new node's by now"

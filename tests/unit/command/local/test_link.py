@@ -79,7 +79,8 @@ def test_cross_region_addresses_are_routed_through_the_link(home):
 
 
 def test_the_link_process_forwards_traffic_unless_the_link_is_cut(home):
-    cluster, output = home.load(), Recorder()
+    cluster = home.load()
+    output = Recorder()
     far = (regions.link_host(cluster, "eu"), cluster.nodes[0].port)
     assert link.start(home, cluster)
     assert not link.start(home, cluster)

@@ -102,7 +102,8 @@ def test_doctor_warns_if_the_service_user_can_change_the_unit_file(tmp_path: Pat
     assert init(*URLS) == Exit.OK
     monkeypatch.setattr(machines, "UNITS", str(tmp_path))
     monkeypatch.setattr(Path, "stat", owned_by_root_but_for_the_folder)
-    own, installed = tmp_path / "git1.example.org/gitquorum.service", tmp_path / "gitquorum.service"
+    own = tmp_path / "git1.example.org/gitquorum.service"
+    installed = tmp_path / "gitquorum.service"
     assert found() == []
     installed.symlink_to(own)
     assert found() == ["problem"]

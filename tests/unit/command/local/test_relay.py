@@ -17,7 +17,8 @@ class Line:
     """An echo server, and a relay that forwards connections to it."""
 
     def __init__(self):
-        self.there, self.back = Direction(), Direction()
+        self.there = Direction()
+        self.back = Direction()
         self.heard = bytearray()
         self.hears = asyncio.Event()
         self.writers = []
@@ -69,7 +70,8 @@ async def stays_silent(waiting):
 
 async def test_the_first_echo_on_a_new_connection_takes_two_round_trips(line):
     line.there.delay_s = line.back.delay_s = 0.05
-    sent, began = os.urandom(1_000_000), time.monotonic()
+    sent = os.urandom(1_000_000)
+    began = time.monotonic()
     reader, writer = await line.connect()
     writer.write(sent)
     assert await reader.readexactly(len(sent)) == sent
@@ -79,7 +81,8 @@ async def test_the_first_echo_on_a_new_connection_takes_two_round_trips(line):
 
 async def test_connections_share_the_bandwidth(line):
     line.there.bits_per_s = 8_000_000
-    connections, began = [await line.connect() for _ in range(3)], time.monotonic()
+    connections = [await line.connect() for _ in range(3)]
+    began = time.monotonic()
     for _, writer in connections:
         writer.write(bytes(100_000))
     for reader, _ in connections:

@@ -121,7 +121,8 @@ def test_mail_to_a_remote_server_is_always_encrypted(server: str, starttls: bool
 
 
 def test_commented_out_receivers_and_the_watchdog_receiver_are_ignored() -> None:
-    plain, hook = shipped("alertmanager.yml"), "    slack_configs: [{}]\n"
+    plain = shipped("alertmanager.yml")
+    hook = "    slack_configs: [{}]\n"
     assert names_a_receiver(plain + hook)
     assert not names_a_receiver(plain + "#" + hook)
     assert not names_a_receiver(plain.replace("- name: watchdog\n", "- name: watchdog\n" + hook))
@@ -137,7 +138,8 @@ def test_receivers_are_found_in_a_file_that_a_program_has_written(write, emails,
 
 def test_the_prometheus_config_of_one_machine_also_lists_the_other_machines(shell: Shell, tmp_path: Path) -> None:
     init_machines(tmp_path, [f"https://git{number}.example.org" for number in (1, 2, 3)], "berlin", Recorder())
-    here, config = ("-C", "git1.example.org"), Path("git1.example.org/node.toml")
+    here = ("-C", "git1.example.org")
+    config = Path("git1.example.org/node.toml")
     assert "has no metrics_port" in shell(*here, "init", "--observability", code=Exit.FAILED)
     config.write_text('metrics_port = 3101\nmetrics_host = "0.0.0.0"\n' + config.read_text())
     shell(*here, "init", "--observability", "--alert-to", HOOK)

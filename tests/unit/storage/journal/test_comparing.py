@@ -53,7 +53,8 @@ async def test_the_stored_tree_matches_an_in_memory_tree_after_changes_and_a_res
     await journal.write(commit(pushed), at_ms=1)
     await journal.close()
     model.put(pushed.repository, pushed.position)
-    again, prefixes = opened(tmp_path), ["", *"0123456789abcdef", "00", "ffff"]
+    again = opened(tmp_path)
+    prefixes = ["", *"0123456789abcdef", "00", "ffff"]
     try:
         assert await again.tree.grow(2) == model.hash(), "only the change is read"
         assert await again.tree.subtrees(prefixes) == [model.subtree(prefix) for prefix in prefixes]
@@ -73,7 +74,8 @@ async def test_the_stored_tree_matches_an_in_memory_tree_after_changes_and_a_res
     ],
 )
 async def test_a_damaged_hash_tree_is_rebuilt_after_a_query_detects_the_damage(journal: SqliteJournal, sql: str) -> None:
-    root, prefixes = await grown(journal), ["", *"0123456789abcdef"]
+    root = await grown(journal)
+    prefixes = ["", *"0123456789abcdef"]
     await damage(journal, sql)
     with pytest.raises(StorageError, match="hash tree is damaged"):
         await journal.tree.subtrees(prefixes)
@@ -128,7 +130,8 @@ async def test_shutdown_interrupts_a_scrub_query_and_seals_the_journal(
     journal: SqliteJournal, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """With a million repositories, the scrub's query takes minutes. Without a seal, the startup check would take as long."""
-    begun, ended = threading.Event(), threading.Event()
+    begun = threading.Event()
+    ended = threading.Event()
 
     def long_check(db: sqlite3.Connection, rest_s: float) -> str:
         db.execute("SELECT * FROM registers").fetchall()

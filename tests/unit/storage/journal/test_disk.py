@@ -67,7 +67,8 @@ class ConcurrencyLimiter:
     """Blocks the writer thread until the test releases it, so that later writes accumulate in the queue."""
 
     def __init__(self, journal: SqliteJournal) -> None:
-        self._open, self.entered = threading.Event(), threading.Event()
+        self._open = threading.Event()
+        self.entered = threading.Event()
         self.done = within(journal, self._wait)
 
     def _wait(self, db: sqlite3.Connection) -> None:
@@ -108,7 +109,8 @@ async def test_an_idle_journal_measures_its_delay_with_a_write_that_changes_noth
     journal: SqliteJournal, tmp_path: Path
 ) -> None:
     log = tmp_path / f"{FILE}-wal"
-    size, epoch = log.stat().st_size, journal.epochs.epoch
+    size = log.stat().st_size
+    epoch = journal.epochs.epoch
     await journal.measure_write_delay()
     assert log.stat().st_size > size
     assert journal.write_delay_s > 0
@@ -551,7 +553,8 @@ async def test_j1_a_deferred_commit_is_written_with_the_next_write(journal: Sqli
 
 
 async def test_j1_a_deferred_commit_is_flushed_after_a_delay_or_on_close(tmp_path: Path) -> None:
-    journal, first = open_(tmp_path, linger_s=0.05), create()
+    journal = open_(tmp_path, linger_s=0.05)
+    first = create()
     await asyncio.wait_for(journal.write(commit(first), at_ms=1, later=True), 5)
     await journal.close()
     journal = open_(tmp_path, linger_s=LONG_S)

@@ -135,7 +135,8 @@ def test_an_epoch_is_serialized_with_stable_field_names() -> None:
 
 async def test_acceptor_records_are_listed_in_order_of_repository_name(open_: Open) -> None:
     journal = await open_()
-    other, third = type(REPO)("bob/a"), type(REPO)("bob/b")
+    other = type(REPO)("bob/a")
+    third = type(REPO)("bob/b")
     await journal.write(promise(ballot(7), third), at_ms=1)
     for op in (accept(ballot(1, 1), create(repository=other)), commit(create())):
         await journal.write(op, at_ms=1)

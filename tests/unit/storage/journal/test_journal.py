@@ -41,8 +41,11 @@ from tests.support.values.journal import (
     update,
 )
 
-DONE, REPEATED, REFUSED = WriteVerdict.DONE, WriteVerdict.REPEATED, WriteVerdict.REFUSED
-MOVED, DIVERGENT = WriteVerdict.MOVED, WriteVerdict.DIVERGENT
+DONE = WriteVerdict.DONE
+REPEATED = WriteVerdict.REPEATED
+REFUSED = WriteVerdict.REFUSED
+MOVED = WriteVerdict.MOVED
+DIVERGENT = WriteVerdict.DIVERGENT
 TRANSACTIONS_MAX = 5
 
 
@@ -173,7 +176,8 @@ async def test_a_commit_stores_all_its_data_atomically(bench: Bench) -> None:
 
 
 async def test_sizes_and_removals_of_large_files_are_counted(bench: Bench) -> None:
-    created, (packed, inline) = create(), pack(1)
+    created = create()
+    packed, inline = pack(1)
     pushed = update(created, "tx-2", point(MAIN, 0, 1), packs=(packed,))
     upload = replace(request("tx-3"), lfs=LfsUpdate(adds=(LargeFile(packed.sha256, 1000),)))
     uploaded = Change(REPO, pushed.position, ChangeKind.UPLOAD, (upload,))
@@ -211,7 +215,8 @@ async def test_a_repeated_commit_adds_a_missing_certificate_but_never_replaces_o
 
 
 async def test_a_certificate_can_be_added_only_to_the_matching_change(bench: Bench) -> None:
-    first, second = create(), update(create(), "t-2", point())
+    first = create()
+    second = update(create(), "t-2", point())
     await bench.commit_all(first, second)
     await bench.journal.add_certificate(certificate(update(first, "t-beside", point(new=9))))
     await bench.journal.add_certificate(certificate(first))

@@ -60,7 +60,8 @@ async def test_a_damaged_cluster_level_falls_back_to_level_1(tmp_path):
 
 
 async def test_a_migration_runs_only_if_the_journal_is_prepared_for_the_required_level(tmp_path, monkeypatch):
-    prepared, unprepared = tmp_path / "prepared", tmp_path / "unprepared"
+    prepared = tmp_path / "prepared"
+    unprepared = tmp_path / "unprepared"
     prepared.mkdir(), unprepared.mkdir()
     await reopened(prepared, FINAL)
     await reopened(unprepared)

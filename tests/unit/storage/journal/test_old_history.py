@@ -174,7 +174,8 @@ async def test_forgetting_a_repository_deletes_its_compressed_blocks(journal: Sq
 
 async def test_skipped_history_is_compressed_once_it_is_downloaded(journal: SqliteJournal) -> None:
     """History skipped by a snapshot is downloaded later (K10)."""
-    changes, register = chain(21), Register(REPO, MEMBERS)
+    changes = chain(21)
+    register = Register(REPO, MEMBERS)
     for change in changes:
         register = register.applied(change)
     await compress(journal, REPO, before_ms=5)

@@ -69,7 +69,8 @@ def requests(draw: st.DrawFn, txn: str) -> Request:
 def histories(draw: st.DrawFn) -> list[Change]:
     """Generates any sequence of creations, updates and deletions. The journal does not check old ref values."""
     changes: list[Change] = []
-    base, exists = ORIGIN, False
+    base = ORIGIN
+    exists = False
     for number in range(draw(st.integers(1, 8))):
         kind = draw(st.sampled_from([ChangeKind.UPDATE] * 3 + [ChangeKind.DELETE])) if exists else ChangeKind.CREATE
         exists = kind is not ChangeKind.DELETE

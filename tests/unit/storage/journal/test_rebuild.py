@@ -181,7 +181,8 @@ async def test_closing_the_journal_interrupts_an_exclusive_job(
 
 async def test_closing_the_journal_cancels_a_queued_rebuild(tmp_path: Path, journal: SqliteJournal) -> None:
     """A rebuild first marks the file as incomplete. If the rebuild were then interrupted, the journal would be discarded."""
-    began, go_on = Event(), Event()
+    began = Event()
+    go_on = Event()
 
     def slow(_: sqlite3.Connection) -> None:
         began.set()

@@ -35,7 +35,8 @@ async def journal(request: pytest.FixtureRequest, tmp_path: Path) -> AsyncIterat
 
 
 async def skip_to(journal: Journal, version: int) -> WriteVerdict:
-    change, small = CHANGES[version - 1], [pack(number)[1] for number in range(2, 10)]
+    change = CHANGES[version - 1]
+    small = [pack(number)[1] for number in range(2, 10)]
     op = SnapshotOp(REPO, change, VALUES[version])
     return (await journal.write(op, at_ms=1, certificate=certificate(change), packs=small))[0]
 

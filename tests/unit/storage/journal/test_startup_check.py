@@ -136,7 +136,8 @@ async def test_a_torn_write_at_the_end_of_the_log_loses_only_unsynced_writes(tmp
     await journal.close()
     before = before.ljust(len(after), b"\0")
     changed = [at for at, (old, new) in enumerate(zip(before, after, strict=True)) if old != new]
-    begin, end = changed[0], changed[-1] + 1
+    begin = changed[0]
+    end = changed[-1] + 1
     middle = (begin + end) // 2
     torn = {
         "zeros": after[:begin] + bytes(end - begin) + after[end:],

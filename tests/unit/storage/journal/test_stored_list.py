@@ -73,8 +73,11 @@ class Node:
     """A node with a real journal and index. ``model`` is the expected register, and ``lists`` is the expected list."""
 
     def __init__(self, folder, seed=0):
-        self.folder, self.chance = folder, random.Random(seed)
-        self.model, self.lists, self.blobs = Register(KEY, MEMBERS), Lists(), {}
+        self.folder = folder
+        self.chance = random.Random(seed)
+        self.model = Register(KEY, MEMBERS)
+        self.lists = Lists()
+        self.blobs = {}
         self.rights = Rights()
 
     async def start(self):
@@ -116,7 +119,8 @@ class Node:
         if tag in RIGHTS:
             return pick(SETTINGS if "/repo/" in tag else OWNERS)
         outposts = pick([(), (), (Outpost("eu", "a/y"),)])
-        state, name = pick(["live", "live", "trash", "erased"]), pick(["", "", pick(NAMES).upper()])
+        state = pick(["live", "live", "trash", "erased"])
+        name = pick(["", "", pick(NAMES).upper()])
         voters = MEMBERS.nodes[: pick([1, 2, 3])]
         listing = Listing(voters, name, state, pending=pick([True, False]), until_ms=pick([5, 40]), outposts=outposts)
         return msgspec.json.encode(Entry(pick([listing, listing, None]), pick(["", pick(NAMES)])))
@@ -128,7 +132,8 @@ class Node:
 
     async def receive(self, change):
         """Stores ``model`` as a snapshot from a peer, with the list in a temporary file. Updates ``register`` to match."""
-        incoming, refs = await self.journal.receive_list(), self.model.refs
+        incoming = await self.journal.receive_list()
+        refs = self.model.refs
         await incoming.add([(tag, ref.oid, ref.peeled) for tag, ref in refs.items() if tag not in RESIDENT])
         self.register = replace(self.model, refs=incoming.with_rest({tag: refs[tag] for tag in RESIDENT if tag in refs}))
         await self.journal.write(SnapshotOp(KEY, change, self.register), at_ms=1)
@@ -142,7 +147,9 @@ class Node:
         """Checks that lookups and paginated queries return the same results as a scan of the in-memory list."""
         rights = await self.follow()
         check_rights(rights, self.rights)
-        catalog, entries, after = self.catalog, dict(self.lists.entries.items()), self.chance.choice(["", *NAMES])
+        catalog = self.catalog
+        entries = dict(self.lists.entries.items())
+        after = self.chance.choice(["", *NAMES])
         assert {key: catalog.lists.entries.get(key) for key in NAMES} == {key: entries.get(key) for key in NAMES}
         assert catalog.lists.entries.get("a/%2Ex") is catalog.lists.entries.get("a/\udc80") is None
         listings = {key: self.lists.get(key) for key in sorted(entries) if entries[key].listing}
@@ -191,7 +198,8 @@ async def node_with_stored_list(folder, seed=0):
 
 
 def check_refs(stored, model):
-    refs, plain = stored.refs, model.refs
+    refs = stored.refs
+    plain = model.refs
     assert set(refs.resident) == set(plain) & set(RESIDENT)
     assert (stored.value, len(refs)) == (model.value, len(plain))
     assert sorted(refs.items()) == sorted(plain.items())
@@ -204,7 +212,9 @@ def check_refs(stored, model):
 @pytest.mark.parametrize("seed", range(2))
 async def test_a_list_on_disk_behaves_like_a_list_in_memory(tmp_path, seed):
     async with node_with_stored_list(tmp_path, seed) as node:
-        chance, kept, earlier = node.chance, [], []
+        chance = node.chance
+        kept = []
+        earlier = []
         for step in chance.sample(["write", "received", "late", "undone", "snapshot", "load", "restart", "lost index"] * 4, 32):
             tags = chance.sample(TAGS, chance.choice([1, 2, 9]))
             if step == "write":
@@ -282,7 +292,8 @@ async def test_a_new_node_does_not_load_a_received_list_into_memory(tmp_path, mo
 
 async def test_adjacent_new_tags_are_checked_with_a_few_queries(tmp_path, monkeypatch):
     async with node_with_stored_list(tmp_path) as node:
-        stored, queries = node.journal._list, []
+        stored = node.journal._list
+        queries = []
         monkeypatch.setattr(stored, "read", lambda *query, read=stored.read: queries.append(query) or read(*query))
         tags = [entry_tag(f"a-c/{number}") for number in range(500)]
         before = node.register.refs
@@ -320,7 +331,8 @@ async def test_startup_does_not_read_all_refs_or_all_entries(tmp_path, monkeypat
 
 async def test_a_kill_at_any_step_of_the_migration_loses_no_name_and_no_right(tmp_path, monkeypatch):
     """Simulates a kill by copying the files between two writes."""
-    images, save = [], SqliteIndexFile.save
+    images = []
+    save = SqliteIndexFile.save
 
     def kill():
         images.append(
@@ -346,7 +358,10 @@ async def test_a_kill_at_any_step_of_the_migration_loses_no_name_and_no_right(tm
     assert len(images) >= 8
     for folder, model, lists, rights in images:
         again = Node(folder)
-        again.model, again.lists, again.rights, again.blobs = model, lists, rights, node.blobs
+        again.model = model
+        again.lists = lists
+        again.rights = rights
+        again.blobs = node.blobs
         await again.start()
         try:
             check_refs(again.register, model)
@@ -396,8 +411,10 @@ async def test_a_damaged_index_is_built_again(tmp_path, damage):
 async def test_a_record_with_a_lost_blob_is_unreadable_until_the_blob_is_back(tmp_path):
     async with node_with_stored_list(tmp_path) as node:
         await node.follow()
-        tags, blob = [tag_of("a/x"), tag_of("b/y")], encode(RepositoryRecord(about="lost", public=True))
-        node.random_blob, node.chance.random = lambda _: blob, lambda: 0.5
+        tags = [tag_of("a/x"), tag_of("b/y")]
+        blob = encode(RepositoryRecord(about="lost", public=True))
+        node.random_blob = lambda _: blob
+        node.chance.random = lambda: 0.5
         await node.write(tags)
         del node.blobs[lost := sha1(blob).hexdigest()]
         for _ in range(2):
@@ -423,7 +440,8 @@ async def test_level_3_keeps_a_short_list_in_memory_and_level_4_moves_it_to_disk
 
 
 async def test_paging_by_offset_skips_no_id_while_ids_are_added():
-    catalog, blob = Catalog(None), msgspec.json.encode(Entry(Listing(MEMBERS.nodes)))
+    catalog = Catalog(None)
+    blob = msgspec.json.encode(Entry(Listing(MEMBERS.nodes)))
 
     def add(*keys):
         tags = dict.fromkeys(map(entry_tag, keys), blob)

@@ -129,7 +129,8 @@ async def test_a_file_can_be_read_from_any_offset(files: DiskFiles) -> None:
 async def test_the_last_step_of_a_damaged_file_is_withheld(files: DiskFiles, tmp_path: Path, content: bytes) -> None:
     await put(files)
     damage(tmp_path, content)
-    pieces, sent = files.read(FILE, 0), 0
+    pieces = files.read(FILE, 0)
+    sent = 0
     while sent < 500_000:
         sent += len(await anext(pieces))
     with pytest.raises(FileRefused):
@@ -142,7 +143,8 @@ async def test_a_reader_that_stalls_and_leaves_costs_two_steps_and_keeps_no_file
     files: DiskFiles, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     await put(files)
-    ends, pread = [], os.pread
+    ends = []
+    pread = os.pread
     monkeypatch.setattr(os, "pread", lambda descriptor, size, at: ends.append(at + size) or pread(descriptor, size, at))
     async with aclosing(files.read(FILE, 0)) as pieces:
         await anext(pieces)
@@ -164,7 +166,8 @@ async def test_an_arriving_file_can_be_read_before_and_after_it_is_closed(files:
 async def test_write_back_starts_once_for_each_range_while_a_file_arrives(
     files: DiskFiles, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    started, real = [], page_cache._sync_file_range
+    started = []
+    real = page_cache._sync_file_range
 
     def start(descriptor: int, at: Any, size: Any, flags: int) -> None:
         started.append((at.value, size.value, real(descriptor, at, size, flags)))
