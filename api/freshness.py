@@ -57,7 +57,8 @@ async def refresh_records(access: Access, headers: Mapping[str, str]) -> None:
 
 
 def _consistency(given: Sequence[str], config: Config) -> ReadConsistency:
-    default = (request.consistency if (request := current()) else "") or config.consistency
+    request = current()
+    default = (request.consistency if request else "") or config.consistency
     try:
         (value,) = [check_consistency(each.strip().lower()) for each in given] or [default]
     except ValueError:  # the header is repeated, or its value is unknown
@@ -81,7 +82,8 @@ def _version(given: Sequence[str]) -> int:
 
 def consistency_headers(consistency: ReadConsistency) -> dict[str, str]:
     """Returns the headers that state a response's freshness. The age is rounded up. Outposts always report ``local``."""
-    if (request := current()) and request.outpost:
+    request = current()
+    if request and request.outpost:
         consistency = Consistency.LOCAL
     if isinstance(consistency, Bounded):
         return {CONSISTENCY_HEADER: consistency.value, AGE_HEADER: f"{math.ceil(1000 * consistency.age_s) / 1000:.3f}"}
@@ -92,6 +94,7 @@ def position_headers(position: Position | None) -> dict[str, str]:
     """Returns the headers that state which repository version was served. Error responses state this node's current version."""
     if position is None:
         return {}
-    if (request := current()) and request.outpost:  # an outpost has its own version numbers
+    request = current()
+    if request and request.outpost:  # an outpost has its own version numbers
         return {OUTPOST_HEADER: request.outpost, OUTPOST_VERSION_HEADER: str(position.version)}
     return {VERSION_HEADER: str(position.version), DIGEST_HEADER: str(position.digest)}

@@ -21,10 +21,12 @@ _SETTINGS = frozenset({"collaborators", "forks", "hooks", "invitations", "keys",
 
 def require_complete(register: Register) -> None:
     """Raises ``Problem`` (409) if the repository is incomplete."""
-    if reason := why_incomplete(register):
+    reason = why_incomplete(register)
+    if reason:
         raise problem("repository-incomplete", reason)
 
 
 def is_about_content(path: str) -> bool:
     """Whether a REST path refers to a repository's contents, rather than to the repository itself or its settings."""
-    return bool((found := _BELOW_REPOSITORY.search(path)) and found[1] not in _SETTINGS)
+    found = _BELOW_REPOSITORY.search(path)
+    return bool(found and found[1] not in _SETTINGS)

@@ -39,7 +39,8 @@ class SubPath:
 
     @classmethod
     def of(cls, config: Config, service: Service) -> Self | None:
-        return cls(root, service) if (root := root_of(config)) else None
+        root = root_of(config)
+        return cls(root, service) if root else None
 
     def adapt(self, scope: Scope, send: Send) -> Send:
         """Strips the prefix from the request. The returned ``send`` adds the prefix to REST links; pages already include it."""

@@ -95,7 +95,8 @@ class Clients:
 
     def tagged(self, number: int) -> str:
         """Makes another local repository, so that only one client has to read its tags. Returns its path."""
-        git("clone", "--quiet", "--bare", ".", path := f"{self._source}-tags", cwd=self._source)
+        path = f"{self._source}-tags"
+        git("clone", "--quiet", "--bare", ".", path, cwd=self._source)
         Path(path, "packed-refs").write_text("".join(f"{self._main} refs/tags/v{each:05}\n" for each in range(number)))
         return path
 
@@ -311,7 +312,8 @@ def main() -> int:
     cases = {}
     baselines = {}
     with tempfile.TemporaryDirectory(prefix="gitquorum-busy-") as scratch:
-        (folder := Path(scratch)).chmod(0o755)  # the baseline's web server runs as another user
+        folder = Path(scratch)
+        folder.chmod(0o755)  # the baseline's web server runs as another user
         library = slow_syncs.build(folder)
         for name in dict.fromkeys(options.cases or CASES):
             cases[name] = _on_cluster(CASES[name], folder / name, options.broker, library)
@@ -333,13 +335,15 @@ def _on_cluster(case: Callable[[Clients, Lab], None], folder: Path, broker: str,
             name = cluster.create(f"bench/{name}")
             return [f"{node.url.replace('//', f'//bench:{token}@')}/{name}.git" for node in cluster.nodes]
 
-        case(clients := Clients(folder, create), cluster)
+        clients = Clients(folder, create)
+        case(clients, cluster)
         return clients.result()
 
 
 def _on_baseline(case: Load, folder: Path) -> dict[str, Any]:
     with http_backend(folder, 32) as backend:
-        case(clients := Clients(folder.with_suffix(".git"), lambda name: [backend.create(name)]), None)
+        clients = Clients(folder.with_suffix(".git"), lambda name: [backend.create(name)])
+        case(clients, None)
         return clients.result()
 
 
@@ -363,7 +367,8 @@ def _options() -> argparse.Namespace:
     parser.add_argument("--baseline", action="store_true", help="also run the cases without a fault on one git http-backend")
     parser.add_argument("--json", action="store_true")
     options = parser.parse_args()
-    if unknown := [name for name in options.cases if name not in CASES]:
+    unknown = [name for name in options.cases if name not in CASES]
+    if unknown:
         parser.error(f"no such case: {', '.join(unknown)}")
     return options
 

@@ -86,7 +86,8 @@ def main() -> None:
         subprocess.run(["ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", str(folder / "id")], check=True)
         file = zeros(folder / "large", options.mib)
         with sites.cluster(folder, {}) as through:
-            (site := through(1)).create("large")
+            site = through(1)
+            site.create("large")
             found = {"before": peaks(site.pids)}
             for operation in ("upload", "download"):
                 found |= transfer(site, folder, operation, file, options.slow_s)

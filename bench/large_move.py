@@ -130,7 +130,8 @@ class Move:
                 with suppress(subprocess.TimeoutExpired):
                     process.wait(kill_s)
             finally:
-                if killed := process.poll() is None:
+                killed = process.poll() is None
+                if killed:
                     os.killpg(process.pid, signal.SIGKILL)
         clean_up()
         self._record(step, killed, kill_s, self._time(command))

@@ -57,7 +57,8 @@ def rejoin(options: argparse.Namespace) -> dict[str, object]:
         everyone = [NodeId(node.id) for node in cluster.nodes]
         models = dict[VoterSet, str]()
         for name in (f"bench/model-{number}" for number in count()):
-            if (voters := _placed(name, everyone)) not in models:
+            voters = _placed(name, everyone)
+            if voters not in models:
                 models[voters] = cluster.create(name)
             if len(models) == len(everyone):
                 break

@@ -136,7 +136,8 @@ def _status_logs(commits: Sequence[str], size: int) -> tuple[bytes, Mapping[RefN
     tips = dict[RefName, MetadataCommit]()
     for number, commit in zip(range(size), cycle(commits)):
         edit = adding(Status(commit, "success", _context(number), None, _job_url(), "operator"))
-        if chains.has_doubled(tip := tips.get(edit.ref)):
+        tip = tips.get(edit.ref)
+        if chains.has_doubled(tip):
             tip = builder.commit(retention.compacted(chains.text_of(tip), register, None, crowded=False))
         tips[edit.ref] = edit.apply(tip, Attempt(register, builder, now, HIGHEST, tight=False)).tip
     return builder.finish(tips.values())[1].pack, tips
@@ -163,7 +164,8 @@ def _weighed(api: Repository, works: Iterator[Work], growths: list[int]) -> Iter
     for work in works:
         before = api.used_bytes()
         yield work
-        if (growth := api.used_bytes() - before) > 0:
+        growth = api.used_bytes() - before
+        if growth > 0:
             growths.append(growth)
 
 

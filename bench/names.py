@@ -123,7 +123,8 @@ def main() -> None:
         clusters = []
         added = []
         for size in sizes:
-            clusters.append(cluster := stack.enter_context(lab(nodes=options.nodes)))
+            cluster = stack.enter_context(lab(nodes=options.nodes))
+            clusters.append(cluster)
             stack.enter_context(keeping_logs(cluster))
             seed(cluster)
             sys.stderr.write(f"adding {size:,} entries\n")
@@ -132,7 +133,8 @@ def main() -> None:
         for size, measured, seeded in zip(sizes, results, added, strict=True):
             figures = {"repositories": size, **measured, **seeded, **machine()}
             tell(figures, options.json, ", ".join(f"{name} {value}" for name, value in figures.items()))
-        if missed := {name for each in results for name in COMPARED if each.get(name, 0) > RATIO_MAX * results[0].get(name, 0)}:
+        missed = {name for each in results for name in COMPARED if each.get(name, 0) > RATIO_MAX * results[0].get(name, 0)}
+        if missed:
             sys.exit(f"more than {RATIO_MAX} times the figure of the shortest list: {', '.join(sorted(missed))}")
 
 

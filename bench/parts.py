@@ -117,7 +117,8 @@ def main() -> None:
     tell(figures, options.json, "\n".join(f"{name} {value}" for name, value in figures.items()))
     if statuses.keys() - {201}:
         sys.exit("not every request for a token succeeded")
-    if missed := {name for each in medians.values() for name in each if each[name] > RATIO_MAX * medians[sizes[0]][name]}:
+    missed = {name for each in medians.values() for name in each if each[name] > RATIO_MAX * medians[sizes[0]][name]}
+    if missed:
         sys.exit(f"more than {RATIO_MAX} times the figure of the shortest list: {', '.join(sorted(missed))}")
 
 

@@ -140,7 +140,8 @@ def replacement(cluster: Lab, names: Sequence[str], ways: Iterator[tuple[int, st
     waiting = set(affected)
     pushes: list[tuple[str, Pushed]] = []
     for name in cycle(affected):
-        pushes.append((name, pushed := try_push(cluster, next(through), name)))
+        pushed = try_push(cluster, next(through), name)
+        pushes.append((name, pushed))
         voters = voters_of(cluster, name)
         if pushed.fate is Fate.ACKNOWLEDGED and victim not in voters and len(voters) == len(before[name]):
             waiting.discard(name)
@@ -172,7 +173,8 @@ def patiently(url: str, path: str) -> dict[str, Any]:
 
     def body() -> Any:
         with suppress(NodeSilent):
-            return answer.body if (answer := get(url, path)).ok else None
+            answer = get(url, path)
+            return answer.body if answer.ok else None
         return None
 
     return wait(body, UP_S, f"{url}{path} answers", 0.5)

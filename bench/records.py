@@ -241,7 +241,8 @@ def main() -> None:
         clusters = []
         added = []
         for size in sizes:
-            clusters.append(cluster := stack.enter_context(lab(nodes=options.nodes, access="tokens")))
+            cluster = stack.enter_context(lab(nodes=options.nodes, access="tokens"))
+            clusters.append(cluster)
             stack.enter_context(keeping_logs(cluster))
             _prepare(cluster, options.rounds)
             sys.stderr.write(f"adding {size:,} repositories with their records\n")
@@ -254,7 +255,8 @@ def main() -> None:
         for seeded, measured in zip(added, results, strict=True):
             figures = {name: round(value, 2) for name, value in (seeded | measured).items()} | machine()
             tell(figures, options.json, ", ".join(f"{name} {value}" for name, value in figures.items()))
-        if missed := {name for each in results[: len(sizes)] for name in COMPARED if each[name] > RATIO_MAX * results[0][name]}:
+        missed = {name for each in results[: len(sizes)] for name in COMPARED if each[name] > RATIO_MAX * results[0][name]}
+        if missed:
             sys.exit(f"more than {RATIO_MAX} times the figure of the smallest size: {', '.join(sorted(missed))}")
 
 

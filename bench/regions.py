@@ -175,11 +175,13 @@ def _options() -> Options:
     parser.add_argument("--broker", default="local", choices=("local", "direct"))
     parser.add_argument("--json", action="store_true")
     options = parser.parse_args()
-    if unknown := set(options.parts) - set(PARTS):
+    unknown = set(options.parts) - set(PARTS)
+    if unknown:
         parser.error(f"no such part: {', '.join(sorted(unknown))}; there are: {', '.join(PARTS)}")
     if min(options.rounds, options.megabytes) < 1:
         parser.error("--rounds and --megabytes are 1 or more")
-    if (load := os.getloadavg()[0]) > (os.cpu_count() or 1) / 2:
+    load = os.getloadavg()[0]
+    if load > (os.cpu_count() or 1) / 2:
         sys.stderr.write(f"this machine is busy (load {load:.1f}); the figures will say little\n")
     options.parts = options.parts or list(PARTS)
     return options

@@ -278,7 +278,8 @@ class Codec:
             signature = b64decode(envelope.signature)
         except ValueError as error:
             raise EnvelopeRefused("bad signature", "the signature is not base64") from error
-        if not data.endswith(ending := _ending(signature)):
+        ending = _ending(signature)
+        if not data.endswith(ending):
             raise EnvelopeRefused("bad signature", "the signature must be the last field, in canonical base64")
         if not self._signer.verify(NodeId(envelope.sender), _DOMAIN + data.removesuffix(ending), signature):
             raise EnvelopeRefused("bad signature", f"the envelope was not signed by {envelope.sender[:64]!r}")
@@ -299,7 +300,8 @@ def _tagged(item: Item, *, outdated: bool) -> TaggedMessage:
     kind = BY_NAME.get(item.kind)
     if kind is None:
         raise EnvelopeRefused("unknown kind", repr(item.kind[:64]))
-    if (size := memoryview(item.body).nbytes) > kind.bytes_max:
+    size = memoryview(item.body).nbytes
+    if size > kind.bytes_max:
         raise EnvelopeRefused("oversize", f"{kind.word} message is too large: {size} bytes")
     if not _ID.fullmatch(item.id):
         raise EnvelopeRefused("malformed", "invalid message id")

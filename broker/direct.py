@@ -81,7 +81,8 @@ class HttpPeers:
         before = self._urls
         self._urls = {node: url.rstrip("/") for node, url in urls.items() if node != self.codec.me}
         for node, _ in before.items() - self._urls.items():
-            self._closing.add(task := asyncio.create_task(self._connections.pop(node).aclose()))
+            task = asyncio.create_task(self._connections.pop(node).aclose())
+            self._closing.add(task)
             task.add_done_callback(self._closing.discard)
         for node, url in self._urls.items() - before.items():
             self._connections[node] = HttpPeer(node, url, partial(self.tls, node), self._hints)
@@ -178,7 +179,8 @@ class HttpPeers:
             raise NoAnswer(
                 f"the answer of {sealed.receiver} was refused: {refusal}", wrong_version=refusal.reason == "wrong version"
             ) from refusal
-        if wrong := _mismatch(sealed, opened):
+        wrong = _mismatch(sealed, opened)
+        if wrong:
             self.codec.refused["wrong answer"] += 1
             raise NoAnswer(f"the answer of {sealed.receiver} was refused: {wrong}")
         return {tagged.id: cast(DirectReply, tagged.message) for tagged in opened.messages}
@@ -296,6 +298,7 @@ def _mismatch(sealed: Sealed, opened: Opened) -> str:
     for tagged in opened.messages:
         if tagged.id not in asked:
             return "it answers another request"
-        if (word := BY_MESSAGE[type(tagged.message)].word) not in sealed.kind.answers:
+        word = BY_MESSAGE[type(tagged.message)].word
+        if word not in sealed.kind.answers:
             return f"a {word} is not a valid answer to a {sealed.kind.word}"
     return ""

@@ -95,7 +95,8 @@ class DirectServer:
         return self._seal(opened, await self._respondent.on_question(opened.sender, message))
 
     async def _voucher(self, body: bytes) -> DirectAnswer:
-        if (answer := await self._respondent.on_voucher(body)) is None:
+        answer = await self._respondent.on_voucher(body)
+        if answer is None:
             self._codec.refused["bad signature"] += 1
             raise EnvelopeRefused("bad signature", "the voucher was not signed by this node")
         return DirectAnswer(HTTPStatus.OK, answer, "application/octet-stream")

@@ -111,7 +111,8 @@ def _about(message: Message) -> dict[str, Any]:
         headers["repository"] = repository
     if (ballot := getattr(message, "ballot", None)) is not None:
         headers["ballot"] = str(ballot)
-    if (version := _version(message)) is not None:
+    version = _version(message)
+    if version is not None:
         headers["version"] = version
     if (deadline_s := getattr(message, "deadline_s", None)) is not None:
         headers["deadline_s"] = f"{deadline_s:.3f}"

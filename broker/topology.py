@@ -227,7 +227,8 @@ def definitions(
 
     ``passwords`` has the password of every member, and of ``OPERATOR`` if that user is wanted. Only salted hashes are written.
     """
-    if missing := sorted(set(members) - set(passwords)):
+    missing = sorted(set(members) - set(passwords))
+    if missing:
         raise ValueError(f"no broker password for {', '.join(missing)}")
     if OPERATOR in members:
         raise ValueError(f"{OPERATOR!r} cannot be a node's id: the name is reserved for the operator's broker user")

@@ -51,7 +51,8 @@ def _said(path: Path) -> str:
 
 
 def main() -> int:
-    if left := unassigned():
+    left = unassigned()
+    if left:
         sys.stderr.write(f"in no layer of the import contract: {', '.join(sorted(left))}\n")
         return 1
     return write_or_check(PAGE, filled(PAGE, {"layers": "\n".join(rows()) + "\n"}))

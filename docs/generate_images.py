@@ -136,7 +136,8 @@ def main() -> None:
     with tempfile.TemporaryDirectory() as folder, lab(access="tokens") as cluster:
         work = history().write(Path(folder) / "work")
         alice, bob, push = fill(cluster, work)
-        (fonts := Path(folder) / "fonts.conf").write_text(FONTS)
+        fonts = Path(folder) / "fonts.conf"
+        fonts.write_text(FONTS)
         view = {"viewport": {"width": WIDTH, "height": HEIGHT}, "device_scale_factor": SCALE, "reduced_motion": "reduce"}
         with (
             chromium({**os.environ, "FONTCONFIG_FILE": str(fonts)}) as browser,

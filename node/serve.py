@@ -124,7 +124,8 @@ def serve(config_path: Path, log_file: Path | None = None) -> None:
 
 def one_heap() -> None:
     """Limits glibc to one heap. Each per-thread heap wastes 2 MB, and Python's threads run one at a time anyway."""
-    if mallopt := getattr(ctypes.CDLL(None), "mallopt", None):
+    mallopt = getattr(ctypes.CDLL(None), "mallopt", None)
+    if mallopt:
         mallopt(M_ARENA_MAX, 1)
 
 
@@ -137,11 +138,11 @@ def raise_file_limit() -> None:
 
 
 async def _serve(config: Config) -> None:
-    if former := await asyncio.to_thread(reset_if_requested, config.data_dir, config.private_key):
+    former = await asyncio.to_thread(reset_if_requested, config.data_dir, config.private_key)
+    if former:
         log.warning("node reset", kept=str(former))
-    if (known := await asyncio.to_thread(load_nodes, config.data_dir, config.private_key)) and config.me in known.having(
-        "removed"
-    ):
+    known = await asyncio.to_thread(load_nodes, config.data_dir, config.private_key)
+    if known and config.me in known.having("removed"):
         raise NodeError(f"{config.me} was removed from its cluster; to use this machine again, add it as a new node")
     keys = _Keys(config)
 

@@ -113,10 +113,12 @@ def pytest_itemcollected(item: pytest.Item) -> None:
 @pytest.hookimpl(trylast=True)
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
     """Starts slow tests early, so that the run does not end by waiting for a slow test. Other tests stay in random order."""
-    if commit := config.getoption("long_share"):
+    commit = config.getoption("long_share")
+    if commit:
         _notes.update(dict.fromkeys(long_shares.keep_share(items, commit)))
     items.sort(key=_turn)
-    if twins := [nodeid for nodeid, count in Counter(item.nodeid for item in items).items() if count > 1]:
+    twins = [nodeid for nodeid, count in Counter(item.nodeid for item in items).items() if count > 1]
+    if twins:
         raise pytest.UsageError(f"several tests have the id {twins[0]}, and xdist would run only one of them")
 
 

@@ -97,7 +97,8 @@ class HttpForwarding:
                 if body.lost:
                     raise problem("body-too-large", f"The request body must be at most {KEPT_BYTES_MAX} bytes.") from None
                 to = elsewhere.with_traceback(None)
-            if failure := await _Relay(self._upstream, self._config, scope, body, send).run(to):
+            failure = await _Relay(self._upstream, self._config, scope, body, send).run(to)
+            if failure:
                 if to.stand_ins:  # this node serves the request itself, unless it turns out to have no copy
                     with suppress(Elsewhere), RoutedRequest(request.routing, stays=True):
                         return await app(scope, body.replay(), send)

@@ -125,7 +125,8 @@ class Upstream:
     async def _attempts(self, request: Outgoing) -> AsyncGenerator["_Attempt", None]:
         for node in request.stand_ins:
             yield _Attempt(self.routing, node, request, offer=True)
-        if (last := request.node) is None and not request.stand_ins:
+        last = request.node
+        if last is None and not request.stand_ins:
             try:
                 async with aclosing(self.routing.voters(request.repository, write=request.write)) as voters:
                     async for node in voters:
@@ -151,7 +152,8 @@ class Upstream:
 
     async def consider(self, scope: Scope, repository: RepoId) -> None:
         """Declines an offered request by raising ``Problem`` if this node is cut off or degraded. Call it after ``accept``."""
-        if (offer := dict(scope["headers"]).get(OFFER_HEADER.encode())) is None:
+        offer = dict(scope["headers"]).get(OFFER_HEADER.encode())
+        if offer is None:
             return
         if await self.routing.cut_off(repository, write=offer == b"write"):
             reason = "This node is cut off from the other voters."

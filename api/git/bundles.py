@@ -47,7 +47,8 @@ async def bundle_list(service: Service, config: Config, name: RepositoryName, ba
     if offered(service, config, name, register):
         require_first(register.repository)
         with suppress(NodeError):
-            if bundle := await service.bundles.for_clone(register.repository):
+            bundle = await service.bundles.for_clone(register.repository)
+            if bundle:
                 base_url = config.bundle_url if config.bundle_url and await _is_public(service, name) else base_url
                 file = f"{service.bundles.keeper_tag(register.repository)}-{bundle.sha256}.bundle"
                 lines.append(f"bundle.all.uri={base_url}/{name}.git/bundles/{file}")
@@ -55,7 +56,8 @@ async def bundle_list(service: Service, config: Config, name: RepositoryName, ba
 
 
 async def send_bundle(exchange: GitExchange, service: Service, name: RepositoryName, register: Register, sha256: str) -> None:
-    if (bundle := await service.bundles.find(register.repository, sha256)) is None:
+    bundle = await service.bundles.find(register.repository, sha256)
+    if bundle is None:
         raise git_problem("bundle-absent")
     exchange.position = exchange.consistency = None  # omit the version and consistency headers, which a cache would store
     etag = f'"{sha256}"'

@@ -152,7 +152,8 @@ async def read_commands(pieces: AsyncIterator[bytes], bytes_max: int, share: Sha
     parser = PushRequestParser(bytes_max)
     try:
         async for piece in pieces:
-            if request := parser.feed(piece):
+            request = parser.feed(piece)
+            if request:
                 share.complete()
                 return request, parser.rest()
             await share.charge(len(piece))

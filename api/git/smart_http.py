@@ -136,7 +136,8 @@ class SmartHttp:
         await exchange.until_gone(bundles.send_bundle(exchange, self._service, name, register, sha256))
 
     def _require_keeper(self, repository: RepoId, tag: str) -> None:
-        if (keeper := self._service.bundles.keeper(repository, tag)) is not None:
+        keeper = self._service.bundles.keeper(repository, tag)
+        if keeper is not None:
             require_node(repository, keeper)
 
     async def _admit(

@@ -56,7 +56,8 @@ def translate(commands: Sequence[Command], refs: Mapping[RefName, Ref]) -> Trans
                 continue
             if copy != ref:
                 written_as[ref] = copy
-            if (creation := Command(copy, ZERO_OID, command.new)) not in created:  # a mirror may push both the ref and its copy
+            creation = Command(copy, ZERO_OID, command.new)
+            if creation not in created:  # a mirror may push both the ref and its copy
                 created.add(creation)
                 translated.append(creation)
         else:

@@ -142,7 +142,8 @@ class GitHubApi:
         return path.startswith(f"{PREFIX}/") and (path.split("/")[3] in _ROOTS or not (self._web and self._web.handles(scope)))
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
-        if found := _BELOW_REPOSITORY.fullmatch(scope.get("raw_path") or b""):  # clients escape the slashes of paths and refs
+        found = _BELOW_REPOSITORY.fullmatch(scope.get("raw_path") or b"")
+        if found:  # clients escape the slashes of paths and refs
             scope["raw_path"] = found[1] + re.sub(b"%2[fF]", b"/", found[2])
         scope["app"], scope["path"] = self, _ALIASES.get(scope["path"], scope["path"])
         await self._app(scope, receive, send)

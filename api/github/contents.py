@@ -38,7 +38,8 @@ class _OnTree(Struct):
 
 
 async def read_file(operation: str, req: ApiRequest) -> ASGIApp:
-    if not (rev := await req.revision(req.query("ref"))).oid:
+    rev = await req.revision(req.query("ref"))
+    if not rev.oid:
         reason = "This repository is empty." if req.is_empty else f"No commit found for the ref {rev.word}"
         raise problem("content-absent", reason)
     return await _json_or_raw(req, await req.run(operation, rev, req.parts.get("path", "").strip("/")))
@@ -47,7 +48,8 @@ async def read_file(operation: str, req: ApiRequest) -> ASGIApp:
 async def read_object(operation: str, req: ApiRequest) -> ASGIApp:
     word, _, path = req.parts["rev"].partition(":")
     recursive = "recursive" in req.request.query_params
-    if not (rev := await req.revision(word)).oid:
+    rev = await req.revision(word)
+    if not rev.oid:
         req.require_refs()
         if operation == "blob":
             raise problem("invalid-request", "The sha parameter must be the hexadecimal ID of a blob.")
@@ -87,7 +89,8 @@ async def merge(req: ApiRequest) -> Response:
     async def build(ref: RefName, old: str) -> CallResult:
         if not old:
             raise problem("content-absent", "Base does not exist")
-        if not (head := await req.revision(asked.head)).oid:
+        head = await req.revision(asked.head)
+        if not head.oid:
             raise problem("content-absent", "Head does not exist")
         return await req.run("merge", head, base=Rev(asked.base, old))
 
@@ -124,7 +127,8 @@ async def commit(req: ApiRequest) -> Response:
 
 async def compare(req: ApiRequest) -> Response:
     """Compares two commits. If the client does not request a page, it gets the newest commits and no ``Link`` header."""
-    both, media = found.groups() if (found := _DOWNLOAD.fullmatch(req.parts["rev"])) else (req.parts["rev"], req.media)
+    found = _DOWNLOAD.fullmatch(req.parts["rev"])
+    both, media = found.groups() if found else (req.parts["rev"], req.media)
     base, head = [await _compared(req, word) for word in both.rpartition("...")[::2]]
     paging = req.paging(COMPARED_COMMITS)
     paged = req.query("page") or req.query("per_page")
@@ -158,7 +162,8 @@ async def archive(req: ApiRequest) -> ASGIApp:
 
 async def _commit_id(req: ApiRequest) -> str:
     rev = await req.revision(req.parts.get("rev", ""))
-    if not (oid := (await run_page(req, "archive", rev)).oid):
+    oid = (await run_page(req, "archive", rev)).oid
+    if not oid:
         raise problem("content-absent", f"Not Found: there is no commit {rev.word}.")
     return oid
 
@@ -173,10 +178,12 @@ async def _json_or_raw(req: ApiRequest, result: CallResult) -> ASGIApp:
 def _filters(req: ApiRequest) -> tuple[str, ...]:
     options = ["--basic-regexp", "--regexp-ignore-case"]
     for name in ("author", "committer"):
-        if value := req.query(name):
+        value = req.query(name)
+        if value:
             options.append(f"--{name}=<{literal_pattern(value)}{'>' if '@' in value else '@'}")
     for name, option in (("since", "--max-age"), ("until", "--min-age")):
-        if value := req.query(name):
+        value = req.query(name)
+        if value:
             try:
                 date = datetime.fromisoformat(value)
             except ValueError:

@@ -32,12 +32,14 @@ class Imported(Struct, frozen=True, forbid_unknown_fields=True):
 def imported_in_query(req: ApiRequest) -> Imported | None:
     """Reads the parameter ``imported`` of an upload, whose body is the file."""
     try:
-        return msgspec.json.decode(text, type=Imported) if (text := req.query("imported")) else None
+        text = req.query("imported")
+        return msgspec.json.decode(text, type=Imported) if text else None
     except msgspec.DecodeError as error:
         raise problem("invalid-request", f"Invalid imported: {error}.") from error
 
 
 async def check_importer(req: ApiRequest) -> None:
     await req.service.access.require(req.by, Right.ADMIN, req.register.repository)
-    if refusal := Feature.IMPORTED_RELEASES.refusal("An imported release", req.service.status.state().levels.active):
+    refusal = Feature.IMPORTED_RELEASES.refusal("An imported release", req.service.status.state().levels.active)
+    if refusal:
         raise problem("invalid-request", f"{refusal}.")

@@ -109,7 +109,8 @@ class _Commit:
     async def _build(self, ref: RefName, old: str) -> CallResult:
         req = self._req
         asked = self._target
-        if key := self._key():
+        key = self._key()
+        if key:
             self._earlier = await req.service.writes.pushed_with(await req.target(), key, req.register.position.version)
             if self._earlier is not None:
                 return CallResult(oid=old)

@@ -51,7 +51,8 @@ async def update_ref(
         for attempt in range(1, TRIES + 1):
             await req.read_repository()
             name = ref or req.register.head
-            old = found.oid if (found := req.register.refs.get(name)) else ""
+            found = req.register.refs.get(name)
+            old = found.oid if found else ""
             result = await build(name, old)
             if result.oid == old:
                 return result, None
@@ -82,7 +83,8 @@ def require_committed(req: ApiRequest, outcome: Outcome | None) -> None:
     match outcome.kind:
         case OutcomeKind.COMMITTED:
             req.headers |= position_headers(outcome.position)
-            if notes := notes_of(outcome):
+            notes = notes_of(outcome)
+            if notes:
                 req.headers[NOTES_HEADER] = ". ".join(filter(None, (req.headers.get(NOTES_HEADER), *notes)))
         case OutcomeKind.UNKNOWN:
             url = req.site_url + transaction_path(outcome)

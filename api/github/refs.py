@@ -55,7 +55,9 @@ async def branches(req: ApiRequest) -> Response:
 
 async def branch(req: ApiRequest) -> Response:
     name = req.parts["ref"]
-    if not (found := req.register.refs.get(ref := RefName(f"refs/heads/{name}"))):
+    ref = RefName(f"refs/heads/{name}")
+    found = req.register.refs.get(ref)
+    if not found:
         raise not_offered(req.request.scope["path"]) if "/protection" in name else problem("content-absent", "Branch not found")
     result = await req.run("summary", Rev(name, found.oid))
     url = f"{req.api_url}/branches/{escaped(name)}"
@@ -79,7 +81,8 @@ async def tags(req: ApiRequest) -> Response:
 
 async def one(req: ApiRequest) -> Response:
     req.require_refs()
-    if not (found := req.register.refs.get(_named(req))) or _named(req).startswith(HIDDEN_PREFIX):
+    found = req.register.refs.get(_named(req))
+    if not found or _named(req).startswith(HIDDEN_PREFIX):
         raise problem("content-absent", "Not Found")
     return req.answer(await req.run("ref", refs=((_named(req), found.oid),)))
 

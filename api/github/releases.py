@@ -80,7 +80,8 @@ async def show(req: ApiRequest) -> Response:
 
 
 async def create(req: ApiRequest) -> Response:
-    if not (asked := req.decode_body(_Fields)).tag:
+    asked = req.decode_body(_Fields)
+    if not asked.tag:
         raise problem("invalid-request", "Invalid request: tag_name is required.")
     await req.read_repository()
     release = await _save(req, Release(0, asked.tag, default_branch(req.register), req.login, latest_ms=UNRANKED), asked)
@@ -124,7 +125,8 @@ async def upload_asset(req: ApiRequest) -> Response:
     if not int(length) or max(len(req.query("label")), len(content_type)) > NAME_LENGTH_MAX:
         raise problem("invalid-request", f"The asset is empty, or its label or type exceeds {NAME_LENGTH_MAX} characters.")
     asset = Asset(0, _file_name(req.query("name")), req.query("label"), content_type, _NO_HASH, int(length), req.login)
-    if imported := imported_in_query(req):
+    imported = imported_in_query(req)
+    if imported:
         await check_importer(req)
         asset = replace(asset, origin=imported.origin, uploader=imported.author or req.login)
     body = RequestBody(req.request.receive, dict(headers.raw), req.config)
@@ -150,7 +152,8 @@ async def upload_asset(req: ApiRequest) -> Response:
     await check()
     async with AsyncExitStack() as stack:
         try:
-            async with aclosing(body.pieces(size := asset.size_bytes, "the asset")) as pieces:
+            size = asset.size_bytes
+            async with aclosing(body.pieces(size, "the asset")) as pieces:
                 outcome, file = await files.upload_unhashed(req.register, size, checked(pieces), by=req.by, account=account)
         except (BodyRefused, FileRefused, DiskFull) as error:
             raise ClientDisconnect if isinstance(error, ClientGone) else problem_of(error) from error
@@ -180,7 +183,8 @@ async def _release(req: ApiRequest) -> Release:
     tag = req.parts.get("tag")
     word = req.parts.get("release")
     named = (each for each in releases if str(each.id) == word or (each.tag == tag and not each.draft))
-    if found := latest_of(releases) if word == "latest" and req.reads else next(named, None):
+    found = latest_of(releases) if word == "latest" and req.reads else next(named, None)
+    if found:
         return found
     raise problem("content-absent", "Not Found")
 
@@ -194,7 +198,8 @@ async def _asset(req: ApiRequest) -> tuple[Release, Asset]:
 
 
 def _file_name(given: str) -> str:
-    if not 0 < len((name := asset_name(given)).encode()) <= NAME_LENGTH_MAX:
+    name = asset_name(given)
+    if not 0 < len(name.encode()) <= NAME_LENGTH_MAX:
         raise problem("invalid-request", f"Invalid asset name: must have a letter, and at most {NAME_LENGTH_MAX} bytes.")
     return name
 
@@ -205,7 +210,8 @@ async def _save(req: ApiRequest, old: Release, asked: _Fields) -> Release:
     if asked.generate_release_notes or asked.discussion_category_name:
         raise problem("invalid-request", "Cannot generate notes or discussions: gitquorum has no pull requests or discussions.")
     req.service.metadata.check_level()
-    _check_right(req, old, new := asked.applied(old, (), 1))
+    new = asked.applied(old, (), 1)
+    _check_right(req, old, new)
     check_release(new, await visible_releases(req))
     if asked.imported:
         await check_importer(req)
@@ -226,7 +232,8 @@ async def _missing_tag(req: ApiRequest, release: Release) -> NewTag | None:
         raise problem("conflict", f"The tag {release.tag} has not reached the home region. Push the tag, and try again.")
     if ref in req.register.refs:
         return None
-    if not (oid := await commit_of(req, release.target)):
+    oid = await commit_of(req, release.target)
+    if not oid:
         raise problem("invalid-request", f"Invalid target_commitish: there is no branch or commit {release.target}.")
     return NewTag(ref, Oid(oid), partial(push_release, req))
 

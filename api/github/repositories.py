@@ -102,7 +102,8 @@ async def by_id(req: ApiRequest) -> Response:
     await req.identify()
     if req.signed_in:
         await req.service.access.try_refresh()  # another node may just have created the repository
-    if not (name := await listing.name_of(req, req.parts["id"])):
+    name = await listing.name_of(req, req.parts["id"])
+    if not name:
         raise problem("repository-absent" if req.signed_in else "unauthenticated")
     answer = await call(req, "GET", f"/repos/{name}")
     return answer if answer.status_code != 200 else req.answer(msgspec.Raw(bytes(answer.body)))

@@ -206,7 +206,8 @@ class ApiRequest(PageRequest):
 
     async def revision(self, word: str) -> Rev:
         """Resolves a revision that may end in git's suffixes for ancestors and trees, such as ``main~2`` or ``v1^{tree}``."""
-        if not (found := _WITH_SUFFIX.fullmatch(word)) or not (start := self.rev(found[1])).oid:
+        found = _WITH_SUFFIX.fullmatch(word)
+        if not found or not (start := self.rev(found[1])).oid:
             return self.rev(word)
         oid = (await self.run("navigate", start, found[2])).oid
         return Rev(oid or word, oid)
@@ -222,7 +223,8 @@ class ApiRequest(PageRequest):
 
     def choice(self, name: str, *allowed: str) -> str:
         """Returns a query parameter that must have one of these values. The first value is the default."""
-        if (value := self.query(name).lower() or allowed[0]) not in allowed:
+        value = self.query(name).lower() or allowed[0]
+        if value not in allowed:
             raise problem("invalid-request", f"Invalid {name}: must be one of {', '.join(filter(None, allowed))}.")
         return value
 
@@ -231,7 +233,8 @@ class ApiRequest(PageRequest):
 
     def page_of(self, items: Sequence[Item]) -> Sequence[Item]:
         """Returns the requested page of a list, and sets the ``Link`` header."""
-        self.link(paging := self.paging(), len(items))
+        paging = self.paging()
+        self.link(paging, len(items))
         return items[paging.window]
 
     async def run(self, operation: str, rev: Rev = NO_REV, path: str = "", base: Rev = NO_REV, **more: Any) -> CallResult:

@@ -41,7 +41,8 @@ async def create(req: ApiRequest) -> Response:
         await req.read_repository()
     if why_incomplete(req.register) or not (FULL_ID.fullmatch(word) and await _is_known_commit(req, commit := word.lower())):
         await req.read_repository()
-        if not (commit := await commit_of(req, word)):
+        commit = await commit_of(req, word)
+        if not commit:
             raise problem("invalid-request", f"No commit found for SHA: {word}")
     context = asked.context or "default"
     rights = await rights_of_report(req.service.access, req.by, name.key)
@@ -105,7 +106,8 @@ def _names_a_ref(req: ApiRequest, last: str) -> bool:
 
 
 async def _statuses(req: ApiRequest) -> tuple[str, Sequence[Status]]:
-    if not (commit := await commit_of(req, req.parts["rev"])):
+    commit = await commit_of(req, req.parts["rev"])
+    if not commit:
         raise problem("content-absent", f"No commit found for SHA: {req.parts['rev']}")
     return commit, (await statuses.of_commits(req.service.metadata, req.register, [commit]))[commit]
 

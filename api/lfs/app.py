@@ -51,7 +51,8 @@ class Lfs:
             except ClientGone as gone:
                 exchange.log_entry.record("left", str(gone))
             except FAILURES as error:
-                exchange.log_entry.refuse(what := problem_of(error))
+                what = problem_of(error)
+                exchange.log_entry.refuse(what)
                 if not exchange.started:  # a started response is left truncated, so that the client detects the failure
                     await _refuse(exchange, for_batch(error) if scope["path"].endswith("/objects/batch") else what)
         except ClientStalled as stalled:

@@ -32,7 +32,8 @@ async def download(call: Call, sha256: str) -> None:
     await call.admit(Right.FETCH, "object")
     exchange = call.exchange
     name = Digest(sha256)
-    require_complete(register := await call.register())
+    register = await call.register()
+    require_complete(register)
     file = (await call.service.files.relatives.find(register, [name], call.by)).get(name)
     if file is None:  # a hash alone must not give access to another repository's file (L3)
         raise lfs_problem("file-absent")

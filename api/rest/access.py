@@ -262,7 +262,8 @@ class AccessRoutes:
         asked = TokenRequest(wish.holder, wish.name, may, days, wish.rotate, minutes, refs, wish.days is msgspec.UNSET)
         made = await self._service.edits.create_token(by(request), replace(asked, basis=_basis(if_match)))
         note(request, made.outcome)
-        if refused := not_committed(made.outcome):
+        refused = not_committed(made.outcome)
+        if refused:
             return refused
         token = made.token
         shown = TokenMade(
@@ -298,7 +299,8 @@ def changed_answer(outcome: Outcome | None, found: Iterable[changes.SettingChang
                 basis=basis,
             )
         )
-    if refused := not_committed(outcome):
+    refused = not_committed(outcome)
+    if refused:
         return refused
     shown = AccessChanged(
         changed=True,

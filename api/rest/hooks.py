@@ -99,7 +99,8 @@ class HookRoutes:
         wish = await read_json(request, _HookBody, self._config)
         format_ = None if wish.format == "gitquorum" else wish.format
         made = await self._service.hooks.add(by(request), wish.name, wish.url, wish.repos, format_, refs=wish.refs)
-        if refused := not_committed(made.outcome):
+        refused = not_committed(made.outcome)
+        if refused:
             return refused
         return answer(HookMade(name=wish.name, target=made.hook.target, repos=list(made.hook.repos), secret=made.secret), 201)
 

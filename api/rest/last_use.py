@@ -59,7 +59,8 @@ class LastUseRoutes:
         await access.try_refresh()  # refresh if possible; without a majority, local records are still useful
         if "/" not in holder:
             await access.require(caller, Right.ADMIN, check_owner(holder))
-            if not access.state.user(present := access.state.present_owner(holder)):
+            present = access.state.present_owner(holder)
+            if not access.state.user(present):
                 raise problem("no-such-path", f"There is no account {holder}.")
             return present
         name = await access.resolve(RepositoryName.parse(holder), caller)

@@ -37,7 +37,8 @@ def committed(name: RepositoryName, outcome: Outcome, me: NodeId) -> CommittedCh
 
 
 def noted(outcome: Outcome | None) -> Noted:
-    return Noted(notes=notes) if (notes := notes_of(outcome)) else Noted()
+    notes = notes_of(outcome)
+    return Noted(notes=notes) if notes else Noted()
 
 
 def committed_on(outcome: Outcome) -> list[NodeId]:

@@ -87,7 +87,8 @@ class OutpostRoutes:
 
         With accept_loss, the outpost's own id may be given instead of the repository's name."""
         await self._service.outposts.remove(name, region, by=by(request), accept_loss=accept_loss)
-        if (home := self._service.access.state.lists.home_id(name.key)) != name.key:
+        home = self._service.access.state.lists.home_id(name.key)
+        if home != name.key:
             return answer(OutpostPage(outposts=_shown(self._service.outposts.of(home)), next=None))
         return self._of(name)
 

@@ -40,7 +40,8 @@ class PreviewRoutes:
     async def sweep(self, name: Name, now: Now = "false") -> Response:
         """Show what a sweep would delete. The node walks the whole history, which takes long in a large repository."""
         register = await self._service.reads.read(name, Consistency.LINEARIZABLE)
-        if obstacle := self._service.sweeps.obstacle(register):
+        obstacle = self._service.sweeps.obstacle(register)
+        if obstacle:
             raise problem("invalid-request", f"{name} cannot be swept: {obstacle}.")
         garbage = await self._service.sweeps.garbage(register, now=now == "true")
         shown = SweepPreview(

@@ -441,7 +441,8 @@ class RepositoryRoutes:
             large_files=len(register.files),
             can_keep_orphans=not self._service.sweeps.refuses_keeping(),
         )
-        if (deleted := await self._service.sweeps.dropped_count(register)) is not None:
+        deleted = await self._service.sweeps.dropped_count(register)
+        if deleted is not None:
             shown["large_files_deleted"] = deleted
         return answer(shown, headers=read_headers(register, fresh.consistency))
 

@@ -270,7 +270,8 @@ class Connection(HttpToolsProtocol):
             raise self._refusing("headers-too-large", f"Send at most {self._limits.header_count_max} headers.")
 
     def on_headers_complete(self) -> None:
-        if flaw := framing_flaw(self.parser.get_method(), self.parser.get_http_version(), self.headers):
+        flaw = framing_flaw(self.parser.get_method(), self.parser.get_http_version(), self.headers)
+        if flaw:
             raise self._refusing("bad-framing", flaw)
         if self.proxy is not None:
             self.scope["client"] = self._proxies.client_behind(self.proxy, self.headers), 0

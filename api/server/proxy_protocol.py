@@ -108,7 +108,8 @@ class HeaderLayer(asyncio.Protocol):
         self._inner.connection_made(transport)
 
     def data_received(self, data: bytes) -> None:
-        if (proxy := self._proxy()) is None:
+        proxy = self._proxy()
+        if proxy is None:
             if data.startswith((V1, V2)) and (peer := self._transport.get_extra_info("peername")):
                 log_refusal(str(parse_address(peer[0])), "the address is not in trusted_proxies")
             self._hand_over(data)  # HTTP and TLS both refuse a header
@@ -166,7 +167,8 @@ async def read_client(connected: socket.socket, silent_s: float) -> str | None:
             continue
         if not waiting:
             raise ConnectionResetError
-        if (header := parse(taken + waiting)) is None:
+        header = parse(taken + waiting)
+        if header is None:
             taken += connected.recv(len(waiting))
         elif header.size < len(taken):
             raise BadHeader("the signature is wrong")

@@ -52,7 +52,8 @@ async def archive(call: Call) -> None:
         service = call.ssh_context.service
         arguments = [line.removeprefix(b"argument ") for line in packets(request) if isinstance(line, bytes)]
         named = (resolve(word.partition(b":")[0].decode(errors="replace"), register.refs) or "" for word in arguments)
-        if hidden := next((ref for ref in named if ref.startswith(HIDDEN_PREFIX)), ""):  # git would not hide this ref
+        hidden = next((ref for ref in named if ref.startswith(HIDDEN_PREFIX)), "")
+        if hidden:  # git would not hide this ref
             raise BadFetchRequest(f"no such ref: {hidden}")
         conversion = await _needed_conversion(call, exchange, register, arguments)
         wanted = RemoteArchive(conversion.request if conversion else request, register)

@@ -86,7 +86,8 @@ class Call:
             log_entry.record("refused", str(refused))
             raise Failed(str(refused)) from refused
         except FAILURES as error:
-            log_entry.refuse(problem := problem_of(error))
+            problem = problem_of(error)
+            log_entry.refuse(problem)
             log_entry.status, said = problem.kind.status, problem.detail or problem.kind.advice
             raise Failed(not_found(said) if problem.kind.slug == "repository-absent" else said) from error
         except asyncio.CancelledError:

@@ -124,7 +124,8 @@ class SshListener:
             await asyncio.sleep(POLL_S if self._listener or state.problem else CLOSED_POLL_S)
 
     def _adjust(self, host_keys: HostKeys) -> SshState:
-        if (strange := host_keys.mismatch) or not self._serves():
+        strange = host_keys.mismatch
+        if strange or not self._serves():
             self._close()
             return SshState("closed", strange and f"the SSH port is closed, because {strange}")
         try:
@@ -155,7 +156,8 @@ class SshListener:
         """Accepts one connection per event loop iteration."""
         with self._refusing():
             client, (peer, *_) = listener.accept()
-            if (address := str(parse_address(peer))) not in self._proxies:
+            address = str(parse_address(peer))
+            if address not in self._proxies:
                 with client:
                     self._start(client, address, host_keys)
             elif len(self._unnamed) < UNNAMED_MAX:
@@ -178,7 +180,8 @@ class SshListener:
                 self._start(client, address or proxy, host_keys)
 
     def _start(self, client: socket.socket, address: str, host_keys: HostKeys) -> None:
-        if self._signing_in.make_room(network := network_of(address)):
+        network = network_of(address)
+        if self._signing_in.make_room(network):
             connection = SshConnection(self._fork_server.fork(client, host_keys.private), address, self._ssh_context)
             self._signing_in.add(connection, network)
             self._open.add(connection)

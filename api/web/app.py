@@ -79,7 +79,8 @@ class Web:
         query = scope["query_string"].decode("latin-1")
         if static.has(path):
             return static.answer(req.request)
-        if name := go_import.repository_of(scope):
+        name = go_import.repository_of(scope)
+        if name:
             return go_import.answer(req, name)
         if moved := _WITHOUT_DOT_GIT.fullmatch(path):  # users mix up web URLs and clone URLs
             return RedirectResponse(req.root + moved[1] + (f".git/info/refs?{query}" if path.endswith("/refs") else ""), 301)

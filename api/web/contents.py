@@ -24,7 +24,8 @@ MISSING_WAIT_S = 0.25
 
 
 async def front(req: PageRequest) -> Page | Response:
-    if not (rev := _default(req)).oid:
+    rev = _default(req)
+    if not rev.oid:
         return req.page("empty.html", "", tab="files", branch=default_branch(req.register))
     return await _with_bar(req, "files", rev, "", front=True)
 
@@ -47,7 +48,8 @@ async def of_other_servers(req: PageRequest) -> Response:
         raise NotFound
     rev, path = found
     if rev.oid and rev_of(req.register, rev.word) != rev:  # a ref has the same name as this short id, so use the full id
-        if not (oid := (await run_page(req, "archive", rev)).oid):
+        oid = (await run_page(req, "archive", rev)).oid
+        if not oid:
             raise NotFound
         rev = Rev(oid, oid)
     return RedirectResponse(req.links.at(rev.word).to("raw" if req.query("raw") else "files", path), 302)

@@ -17,12 +17,14 @@ async def add(req: PageRequest, fields: Fields) -> None:
         raise NotDone(f"Not done: {error}.", at="key") from error
 
     def patch_of(record: Record | None) -> object:
-        if (old := keys_of(record).get(name)) and old.key.split()[:2] != key.split():
+        old = keys_of(record).get(name)
+        if old and old.key.split()[:2] != key.split():
             raise NotDone(f"Not done: there is already a key named {name}. Choose another name, or remove the old key.", 409)
         return {"keys": {name: {"key": key, "may": may}}}
 
     await req.service.access.try_refresh()
-    patch_of(req.service.access.state.record(holder := forms.record_of(req)))  # refuses before it asks for the token
+    holder = forms.record_of(req)
+    patch_of(req.service.access.state.record(holder))  # refuses before it asks for the token
     message = f"Anyone with the private key can {'read and push' if may == 'write' else 'read'} as {holder}."
     forms.confirm(req, fields, f"Add the key {name}", message, opens=True)
     await forms.edit(req, patch_of)

@@ -35,7 +35,8 @@ async def index(req: PageRequest) -> Page:
 
 async def one(req: PageRequest) -> Page | ASGIApp:
     releases = await visible_releases(req)
-    if not (release := _named(req, releases)):
+    release = _named(req, releases)
+    if not release:
         raise problem("content-absent", "This release does not exist.")
     if not req.parts["tag"]:
         return RedirectResponse(req.links.release(release.address), 302, GUARDS)
@@ -46,14 +47,16 @@ async def one(req: PageRequest) -> Page | ASGIApp:
 
 async def asset(req: PageRequest) -> ASGIApp:
     release = _named(req, await visible_releases(req))
-    if found := release and next((each for each in release.assets if each.name == req.parts["name"]), None):
+    found = release and next((each for each in release.assets if each.name == req.parts["name"]), None)
+    if found:
         return await download_asset(req, found)
     raise problem("content-absent", "This release or its file does not exist.")
 
 
 async def download_asset(req: PageRequest, asset: Asset) -> ASGIApp:
     """Serves the asset as an attachment, whatever type its uploader has declared."""
-    if not (listed := req.register.files.get(asset.sha256)):
+    listed = req.register.files.get(asset.sha256)
+    if not listed:
         raise problem("content-absent", "The asset's file is lost. Delete the asset, and upload it again.")
     return await download(req, listed.file, "application/octet-stream", asset.name)
 

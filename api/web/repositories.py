@@ -32,7 +32,8 @@ SEARCHED_MAX = 20_000
 
 async def index(req: PageRequest) -> Page | Response:
     """Lists the repositories of one owner or all owners, filtered by ``q``. If ``q`` is a push's ID, redirects to that push."""
-    owner = req.service.access.state.present_owner(asked := req.parts.get("owner", "").lower())
+    asked = req.parts.get("owner", "").lower()
+    owner = req.service.access.state.present_owner(asked)
     wanted = req.query("q").strip()
     page = req.number("page", 1, PAGES_MAX)
     if looks_like_txn(wanted):
@@ -136,7 +137,8 @@ async def _by_name(
             if right_to_record(access.state, req.who, name) < Right.FETCH:
                 continue
             matches = each not in recent and fits(name)
-            if has_more := searched == SEARCHED_MAX or (matches and len(ids) == SHOWN):
+            has_more = searched == SEARCHED_MAX or (matches and len(ids) == SHOWN)
+            if has_more:
                 break
             ids += [each] * matches
             after = name

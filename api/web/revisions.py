@@ -36,7 +36,8 @@ def rev_of(register: Register, word: str) -> Rev:
         return Rev(word, word.lower())
     if word == "HEAD":
         return _of_ref(register, register.head)
-    if (name := resolve(word, register.refs)) and not name.startswith(HIDDEN_PREFIX):
+    name = resolve(word, register.refs)
+    if name and not name.startswith(HIDDEN_PREFIX):
         return Rev(word, _of_ref(register, name).oid)
     return Rev(word, word.lower() if _SHORT.fullmatch(word) else "")
 
@@ -58,7 +59,8 @@ def rev_and_path(register: Register, text: str) -> tuple[Rev, str]:
 
 def guess(register: Register, text: str) -> tuple[Rev, str]:
     """Splits a location from another server's URL, such as ``main/src/pkt.py`` or ``tag/1.0/src``, into revision and path."""
-    if found := qualified(register, text):
+    found = qualified(register, text)
+    if found:
         return found
     places = [(rev_of(register, word), path) for word, path in _splits(text)]
     return next((place for place in places if place[0].oid), places[0])

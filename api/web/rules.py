@@ -21,7 +21,8 @@ async def _protect(req: PageRequest, fields: Fields) -> None:
     lists = {how: names for how in NAME_LISTS if (names := _names(fields.get(how, "")))}
     rule: dict[str, Any] = dict(lists)
     said = [f"{_LABELS.get(how, f'Who may {how}')}: {', '.join(names)}." for how, names in lists.items()]
-    if contexts := tuple(filter(None, map(str.strip, fields.get("statuses", "").split(",")))):
+    contexts = tuple(filter(None, map(str.strip, fields.get("statuses", "").split(","))))
+    if contexts:
         rule |= {"statuses": contexts, "strict": fields.get("strict") == "yes", "bypass": lists.get("bypass", ())}
         said.append(f"Required statuses{' (strict)' * rule['strict']}: {', '.join(contexts)}.")
         present = protect_of(req.service.access.state.record(forms.record_of(req))).get(full_pattern(typed), Protection())
@@ -49,7 +50,8 @@ async def _check_reporters(req: PageRequest, pattern: str, reporters: tuple[str,
     await req.service.access.try_refresh()  # the token may just have been created on another node
     record = req.service.access.state.named(forms.record_of(req))
     before = record.protect.get(pattern, Protection()).reporters
-    if reason := why_unknown(reporters, before, record.tokens, record.jobs):
+    reason = why_unknown(reporters, before, record.tokens, record.jobs)
+    if reason:
         raise NotDone(f"Not done: {reason}.")
 
 

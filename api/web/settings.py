@@ -125,7 +125,8 @@ async def _rename(req: PageRequest, fields: Fields) -> None:
     message = "The old name keeps working until it is used again."
     if new.owner_id != old.owner_id:
         message += f" The repository then belongs to {new.owner}, and loses its grants, tokens, deploy keys and CI jobs."
-    if wiki := _following_wiki(req):
+    wiki = _following_wiki(req)
+    if wiki:
         message += f" The same happens to the wiki {wiki}."
     forms.confirm(req, fields, f"Rename {old} to {new}", message, opens=True)
     forms.check(req, await req.service.names.rename(old, new, by=req.by))
@@ -136,7 +137,8 @@ async def _delete(req: PageRequest, fields: Fields) -> Response:
     if not _trash_days(req):
         raise NotDone("Not done: this repository cannot be moved to the trash.")
     message = f"Clones and pushes stop working. An admin of {req.name.owner} can undelete it."
-    if wiki := _following_wiki(req):
+    wiki = _following_wiki(req)
+    if wiki:
         message += f" The wiki {wiki} is moved to the trash too."
     forms.confirm(req, fields, f"Move {req.name} to the trash", message, opens=True)
     forms.check(req, await req.service.names.delete(req.name, by=req.by, key=None))

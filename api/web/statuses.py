@@ -15,7 +15,8 @@ _PLACEHOLDER = re.compile(rb"<!--(status|statuses) ([0-9a-f]+)-->")
 
 async def with_statuses(req: PageRequest, html: bytes) -> bytes:
     """Fills in the status placeholders. If the statuses cannot be read, the page is shown without them."""
-    if not (commits := {oid.decode() for _, oid in _PLACEHOLDER.findall(html)}):
+    commits = {oid.decode() for _, oid in _PLACEHOLDER.findall(html)}
+    if not commits:
         return html
     try:
         found = await of_commits(req.service.metadata, req.register, commits)
@@ -24,7 +25,8 @@ async def with_statuses(req: PageRequest, html: bytes) -> bytes:
     template = templates().get_template("statuses.html")
 
     def rendered(placeholder: re.Match[bytes]) -> bytes:
-        if not (current := latest(found.get(placeholder[2].decode(), ()))):
+        current = latest(found.get(placeholder[2].decode(), ()))
+        if not current:
             return b""
         values = {"current": current, "state": combined_state(current), "links": req.links}
         return template.render(table=placeholder[1] == b"statuses", **values).encode()

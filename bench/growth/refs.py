@@ -40,7 +40,8 @@ def _push_ms(cluster: Lab, repository: str, branch: str) -> float:
     with closing(cluster.client(1, repository, PUSH_TIMEOUT_S)) as client:
         lane = Lane([client], branch)
         pushed = [lane.once() for _ in range(TIMED_PUSHES)]
-    assert not (failed := [each for each in pushed if each.fate is not Fate.ACKNOWLEDGED]), failed[0]
+    failed = [each for each in pushed if each.fate is not Fate.ACKNOWLEDGED]
+    assert not failed, failed[0]
     return 1000 * median(each.took_s for each in pushed)
 
 

@@ -209,7 +209,8 @@ class Cases:
                 self.meter.time(row, column, partial(_at_once, works))
                 self.meter.settle(row, column)
                 for folder in folders:
-                    if (found := self._history.output(folder, "rev-parse", "HEAD").decode().strip()) != commit:
+                    found = self._history.output(folder, "rev-parse", "HEAD").decode().strip()
+                    if found != commit:
                         raise SystemExit(f"a clone from {column} has {found} instead of the new commit {commit}")
                     shutil.rmtree(folder)
 

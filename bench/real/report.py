@@ -28,7 +28,8 @@ def changes(cells: Cells) -> dict[str, dict[str, Comparison]]:
     found: dict[str, dict[str, Comparison]] = {}
     for name, row in cells.items():
         for column, before in row.items():
-            if after := column.partition(":")[2]:
+            after = column.partition(":")[2]
+            if after:
                 rounds_per_turn = BLOCK if name.startswith(IN_BLOCKS) else 1
                 found.setdefault(name, {})[column] = compare(row[after].seconds, before.seconds, rounds_per_turn)
     return found

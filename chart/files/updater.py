@@ -66,7 +66,8 @@ class Updater:
             DONE.touch()
             return "every pod is up to date"
         DONE.unlink(missing_ok=True)
-        if not (pod := next_to_restart(pods)):
+        pod = next_to_restart(pods)
+        if not pod:
             return f"waiting for {', '.join(pod.name for pod in pods if not pod.ready)} to be ready"
         if time.monotonic() - self._changed_at < spec.get("minReadySeconds", 0):
             return f"{pod.name} is next"

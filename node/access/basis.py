@@ -69,7 +69,8 @@ def _depended_on(name: str, wish: Json, record: Json) -> Iterator[object]:
     if isinstance(wish.get("links"), dict):
         yield record.get("links", {})
     for field in _MERGED:
-        if isinstance(entries := wish.get(field), dict):
+        entries = wish.get(field)
+        if isinstance(entries, dict):
             held = record.get(field, {})
             yield from (_public(held.get(label)) for label, entry in sorted(entries.items()) if entry is not None)
 

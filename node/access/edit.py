@@ -150,7 +150,8 @@ def new_hook(
         hook = Hook(url, tuple(dict.fromkeys(repos)), by, now_ms, format_)
     except ValueError as error:
         raise RecordRefused(str(error)) from error
-    if ((old := access.hook(name)) and not old.ended) or tag_of(name) in access.unreadable:
+    old = access.hook(name)
+    if (old and not old.ended) or tag_of(name) in access.unreadable:
         raise HookExists(f"a hook {name.removeprefix(PREFIX)} exists already: choose another name, or remove the old hook")
     return hook
 
@@ -306,7 +307,8 @@ def _check(access: AccessState, changed: Changed) -> None:
 
 def _is_held_elsewhere(access: AccessState, changed: Changed, sha256: str, place: tuple[str, str]) -> bool:
     """Whether another token has this secret after the change. Undeleting cannot check all tokens of a part, so those count."""
-    if (held := access.token(sha256)) is None:
+    held = access.token(sha256)
+    if held is None:
         return access.is_in_trash(sha256)
     kept = tokens_of(changed[held.holder]).get(held.name) if held.holder in changed else held.token
     return (held.holder, held.name) != place and kept is not None and kept.sha256 == sha256

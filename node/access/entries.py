@@ -100,7 +100,8 @@ class Entries(Mapping[str, Value]):
         return self.source.entry(entry_tag(self.of, self.part.id, key))
 
     def __getitem__(self, key: str) -> Value:
-        if (blob := self._blob(key)) is not None:
+        blob = self._blob(key)
+        if blob is not None:
             try:
                 value: Value = decode_value(self.of, blob)
             except ValueError:
@@ -146,7 +147,8 @@ def decode_part_tag(tag: RefName, blob: bytes) -> PartEntry | Dropped:
     """Decodes a tag below ``PART_PREFIX``. Raises ``ValueError``."""
     if tag.startswith(DROPPED_PREFIX):
         return Dropped(tag.removeprefix(DROPPED_PREFIX))
-    if (entry := entry_of(tag)) is None or entry_tag(*entry) != tag:
+    entry = entry_of(tag)
+    if entry is None or entry_tag(*entry) != tag:
         raise ValueError("this tag is not an entry of a part")
     return PartEntry(*entry, decode_value(entry[0], blob))
 

@@ -21,7 +21,8 @@ def in_present_names(access: AccessState, patch: object) -> object:
         return patch
     result = with_names(patch, access.present_owner)
     for field in ROLE_FIELDS:
-        if isinstance(roles := result.get(field), dict):
+        roles = result.get(field)
+        if isinstance(roles, dict):
             result[field] = {former: None for name in roles for former in access.names_of(name)[1:]} | roles
     return result
 
@@ -31,13 +32,16 @@ def with_names(record: Mapping[str, Any], present: Callable[[str], str]) -> dict
     the highest counts, as in a decision."""
     result = dict(record)
     for field in ROLE_FIELDS:
-        if isinstance(roles := record.get(field), dict):
+        roles = record.get(field)
+        if isinstance(roles, dict):
             result[field] = {}
             for name, role in roles.items():
                 result[field][present(name)] = max(role, result[field].get(present(name)), key=_rank)
-    if isinstance(rules := record.get("protect"), dict):
+    rules = record.get("protect")
+    if isinstance(rules, dict):
         result["protect"] = {pattern: _rule_with_names(rule, present) for pattern, rule in rules.items()}
-    if isinstance(team := record.get("team"), dict) and isinstance(team.get("organization"), str):
+    team = record.get("team")
+    if isinstance(team, dict) and isinstance(team.get("organization"), str):
         result["team"] = team | {"organization": present(team["organization"])}
     return result
 

@@ -55,7 +55,8 @@ def admitting(links: Links, issuer: str, subject: str, user_id: str) -> str:
 
 
 def issuer_of(label: str) -> str:
-    return found["issuer"] if (found := _FURTHER.fullmatch(label)) else label
+    found = _FURTHER.fullmatch(label)
+    return found["issuer"] if found else label
 
 
 def is_further(label: str) -> bool:

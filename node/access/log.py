@@ -74,7 +74,8 @@ class Selection(NamedTuple):
         for repository in map(str, map(lists.id_of, names)):
             while repository and repository not in ids:
                 ids.add(repository)
-                repository = listing.follows if (listing := lists.get(repository)) else ""
+                listing = lists.get(repository)
+                repository = listing.follows if listing else ""
         ids |= names
         return cls(frozenset(ids), frozenset(pattern for each in {*ids, *aliases(ids)} for pattern in patterns_of(each)))
 

@@ -124,7 +124,8 @@ def credential(secret: str, name: str, url: str, audience: str, now: Now, *, any
         return refused(name, error)
     if not claims["sub"] or not claims["sub"].isprintable():
         return Credential(flaw=f"this login of {name} has a subject that cannot be printed")
-    if problem := _out_of_time(claims, now, any_lifetime):
+    problem = _out_of_time(claims, now, any_lifetime)
+    if problem:
         return Credential(flaw=f"this login of {name} {problem}")
     if not (now.passed(1000 * (_begins(claims) - CLOCKS_S)) and now.ahead(1000 * (claims["exp"] + CLOCKS_S))):
         return Credential(unsure=UNDECIDED_EXPIRY)

@@ -82,7 +82,8 @@ def inherited(access: AccessState, repository: RepoId) -> Inherited:
 
 
 def of_owner(access: AccessState, owner: OwnerId) -> Inherited:
-    record = access.record(owner := OwnerId(access.present_owner(owner)))
+    owner = OwnerId(access.present_owner(owner))
+    record = access.record(owner)
     return Inherited(owner, _UNREADABLE if record is None and tag_of(owner) in access.unreadable else protect_of(record))
 
 
@@ -110,7 +111,8 @@ def refused(
     updates = list(updates)
     own = _Rules(access, who, repository, head, refs, [rule for rule in rules if not rule.owner])
     own.check(updates, found, who.refs)
-    if owners := [rule for rule in rules if rule.owner]:
+    owners = [rule for rule in rules if rule.owner]
+    if owners:
         restores = from_backup and is_being_restored(refs) and right_of(access, who, CLUSTER) >= Right.ADMIN
         _Rules(access, who, repository, head, refs, owners).check(_not_restored(updates, refs, found, restores=restores), found)
     return found
@@ -219,7 +221,8 @@ class _Rules:
 
     def _lookup(self, values: Iterable[tuple[Rule, str]]) -> Callable[[RefName], str]:
         """Returns a function that maps a ref to the value of a rule that covers it, or to an empty string."""
-        if not (by_pattern := {self._pattern(rule): value for rule, value in values}):
+        by_pattern = {self._pattern(rule): value for rule, value in values}
+        if not by_pattern:
             return lambda ref: ""
         direct = lookup(by_pattern)
         shadowed = lookup({shadow: value for pattern, value in by_pattern.items() if (shadow := _shadow_of(pattern))})

@@ -31,7 +31,8 @@ class Holder(NamedTuple):
 
 def role_of_account(access: AccessState, repository: RepoId, account: str) -> Holder | None:
     """Returns the role of an enabled account. The right that the repository's visibility gives to all accounts is no role."""
-    if (user := access.user(account)) is None or user.disabled:
+    user = access.user(account)
+    if user is None or user.disabled:
         return None
     subject = access.lists.subject(repository)
     found = list(rights(access, account, subject))
@@ -61,7 +62,8 @@ def accounts_of(
         account = access.present_owner(name)
         if account != name and (user := access.user(account)) and (user.admin or any(account in each for each in lists)):
             continue  # the account is listed under its present name
-        if holder := role_of_account(access, repository, account):
+        holder = role_of_account(access, repository, account)
+        if holder:
             yield name, holder
 
 
@@ -79,7 +81,8 @@ def _among(access: AccessState, grants: Entries[str], kind: Term, text: str, aft
     while name := next(access.names(kind, text, after), None):
         if name in grants:
             yield name
-        if not (after := next(access.names(Term.ENTRY, grants.part.id, name), "")):
+        after = next(access.names(Term.ENTRY, grants.part.id, name), "")
+        if not after:
             return
         if after == next(access.names(kind, text, start=after), None):
             yield after

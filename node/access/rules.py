@@ -86,15 +86,18 @@ def rights(access: AccessState, holder: str, on: Name) -> Iterator[tuple[Right, 
         yield Right.ADMIN, "cluster admin"
     if holder in (owner, on):
         yield Right.ADMIN, "owner"
-    if hook := access.hook(on):
+    hook = access.hook(on)
+    if hook:
         if not hook.owned and access.present_owner(hook.by) == holder:
             yield Right.ADMIN, "maker"
         if hook.owned and all(_highest(access, holder, RepoId(scope)) >= Right.ADMIN for scope in hook.scopes):
             yield Right.ADMIN, "admin of the hook's repositories"
-    if role := access.role_among(access.members(owner), holder):
+    role = access.role_among(access.members(owner), holder)
+    if role:
         yield RIGHTS[role], f"member of {owner}"
     for name in (holder, *access.groups_of(holder)) if settings.grants else ():
-        if role := access.role_among(settings.grants, name):
+        role = access.role_among(settings.grants, name)
+        if role:
             yield RIGHTS[role], "granted" if name == holder else f"member of {name}"
     if settings.public:
         yield Right.READ, "public"
@@ -261,13 +264,16 @@ def _actor(access: AccessState, actor: str, expired: Token | Key | None) -> Who:
     holder = access.lists.subject(access.lists.id_of(holder)) if "/" in holder else access.present_owner(holder)
     record = access.records.get(holder)
     user = access.user(holder)
-    if problem := _disabled(access, holder):
+    problem = _disabled(access, holder)
+    if problem:
         return Who(actor, Right.NONE, holder, problem=problem)
     if expired and (user or "/" in holder):
         return Who(actor, RIGHTS[expired.may], holder, refs=expired.refs)
-    if found := tokens_of(record).get(name) or keys_of(record).get(name):
+    found = tokens_of(record).get(name) or keys_of(record).get(name)
+    if found:
         return Who(actor, RIGHTS[found.may], holder, refs=found.refs)
-    if job := access.named(holder).jobs.get(name):
+    job = access.named(holder).jobs.get(name)
+    if job:
         return Who(actor, RIGHTS[job.may], holder)
     if user and name in user.links:
         return Who(actor, RIGHTS["all"], holder)
@@ -289,7 +295,8 @@ def _hook_of(access: AccessState, maker: str) -> Who:
 def link_of(access: AccessState, login: Login) -> Link | None:
     for subject in links.candidates(login.subject, login.user_id):
         for name in access.subject_holders(login.issuer, subject):
-            if (user := access.user(name)) and (label := links.admitting(user.links, login.issuer, subject, login.user_id)):
+            user = access.user(name)
+            if user and (label := links.admitting(user.links, login.issuer, subject, login.user_id)):
                 return Link(name, label, subject)
     return None
 
@@ -298,7 +305,8 @@ def _signed_in(access: AccessState, login: Login, on: Name, shown: str) -> Who:
     """Identifies a login as its linked account or, if no account is linked, as a matching CI job."""
     issuer = login.issuer
     subject = login.subject
-    if link := link_of(access, login):
+    link = link_of(access, login)
+    if link:
         problem = _disabled(access, link.account)
         return Who(f"{link.account}/{link.label}", Right.NONE if problem else RIGHTS["all"], link.account, problem=problem)
     jobs = [

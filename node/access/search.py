@@ -45,7 +45,8 @@ class Search:
     def matches(self, name: str, record: RepositoryRecord) -> bool:
         if not set(self.topics) <= set(record.topics):
             return False
-        if not (texts := [text for text in self.texts if not ("name" in self.fields and text in name)]):
+        texts = [text for text in self.texts if not ("name" in self.fields and text in name)]
+        if not texts:
             return True
         about = record.about * ("description" in self.fields)
         topics = record.topics * ("topics" in self.fields)
@@ -62,7 +63,8 @@ class Search:
     def narrowed(self, access: AccessState, reach: Reach) -> Reach:
         """Returns a part of ``reach`` that contains all its matches. Granted repositories are not narrowed: comparing the
         grants with the terms of all private repositories would read those of hidden ones."""
-        if not (keys := self.keys):
+        keys = self.keys
+        if not keys:
             return reach
         having = {each: partial(_having, access, [term_text(each, key) for key in keys]) for each in VISIBILITIES}
         if reach.owners is None:

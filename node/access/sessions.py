@@ -43,7 +43,8 @@ def begin(credential: Credential, cluster: str, node: NodeId, now_s: int, sign: 
 
 def credential(cookie: str, cluster: str, now: Now, verify: Verify) -> Credential:
     """Returns the credential that the cookie refers to. A forged or expired cookie yields an anonymous credential."""
-    if payload := _FORM.open(cookie, cluster, now.earliest_ms, verify):
+    payload = _FORM.open(cookie, cluster, now.earliest_ms, verify)
+    if payload:
         sha256, operator = payload.words
         by = Credential(operator=NodeId(operator)) if operator else Credential(sha256)
     elif payload := _LOGIN.open(cookie, cluster, now.earliest_ms, verify):

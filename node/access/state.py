@@ -127,7 +127,8 @@ class AccessState:
         """
         listed = {tag: blob for tag, blob in blobs.items() if tag.startswith(LIST_PREFIXES)}
         lists = self.lists.updated(listed) if listed else self.lists
-        if not (rights := {tag: blob for tag, blob in blobs.items() if tag not in listed and tag != KEYS_TAG}):
+        rights = {tag: blob for tag, blob in blobs.items() if tag not in listed and tag != KEYS_TAG}
+        if not rights:
             return replace(self, lists=lists)
         terms = term_changes({tag: self.blobs.get(tag) for tag in rights}, rights)
         return AccessState(self.blobs.changed(rights), self.index.changed(terms), lists)
@@ -143,7 +144,8 @@ class AccessState:
     def stored(self, tag: RefName) -> Stored | None:
         """Returns a tag with its content, or ``None`` if there is no such tag."""
         caches = self._caches
-        if (stored := caches.stored.get(tag)) is not None or caches.absent.get(tag):
+        stored = caches.stored.get(tag)
+        if stored is not None or caches.absent.get(tag):
             return stored
         if (blob := self.blobs.get(tag)) is None:
             caches.absent.put(tag, True, 1 + len(tag) // ENTRY_BYTES)
@@ -157,7 +159,8 @@ class AccessState:
         return None if stored is None else self._record_in(stored)
 
     def _record_in(self, stored: Stored) -> Record | None:
-        if not getattr(record := stored.record, "parts", None) or record is None:
+        record = stored.record
+        if not getattr(record, "parts", None) or record is None:
             return record
         cache = self._caches.bound
         return cache.get(stored.tag) or cache.put(stored.tag, self.bound(record), ENTRY_BYTES + len(stored.blob))
@@ -178,7 +181,8 @@ class AccessState:
     def _matches(self, kind: Term, text: str, after: str = "", start: str = "") -> Iterator[Found]:
         for term in self._terms(kind, text, after, start):
             name, tag = target_of(term)
-            if (stored := self.stored(tag)) is not None and term in stored.terms:
+            stored = self.stored(tag)
+            if stored is not None and term in stored.terms:
                 yield Found(name, tag, self._record_in(stored))
 
     def _through_parts(self, kind: Term, text: str, after: str, start: str) -> list[Found]:
@@ -186,7 +190,8 @@ class AccessState:
         holders = []
         reached = ""
         while entry := next(self._matches(Term.IN_PART, in_part_text(kind, text), reached), None):
-            holders.append(self.holder_of(reached := entry.name))
+            reached = entry.name
+            holders.append(self.holder_of(reached))
         return sorted((each for each in holders if each and each.name > after and each.name.startswith(start)), key=_NAME)
 
     def holder_of(self, part: str) -> Found | None:
@@ -197,7 +202,8 @@ class AccessState:
         """Like ``find``, but cached. It is meant for the terms that have few matches, and that many requests look up."""
         caches = self._caches
         key = (kind, text)
-        if (found := caches.found.get(key)) is not None or caches.absent.get(key):
+        found = caches.found.get(key)
+        if found is not None or caches.absent.get(key):
             return found or ()
         found = tuple(self.find(kind, text))
         if found:
@@ -257,7 +263,8 @@ class AccessState:
 
     def named(self, name: str) -> RepositoryRecord:
         """Returns the settings stored under this name, whether or not such a repository exists."""
-        if (stored := self.stored(tag_of(name))) is None:
+        stored = self.stored(tag_of(name))
+        if stored is None:
             return _NOTHING_SET
         if stored.value is None:
             return _UNREADABLE
@@ -271,7 +278,8 @@ class AccessState:
                 if token.sha256 == sha256:
                     return HeldToken(found.name, name, token)
         for found in self.find_all(Term.TOKEN_ENTRY, sha256):
-            if (holder := self.holder_of(found.name)) and (entry := self._entry(found)) and isinstance(entry.value, Token):
+            holder = self.holder_of(found.name)
+            if holder and (entry := self._entry(found)) and isinstance(entry.value, Token):
                 return HeldToken(holder.name, entry.key, entry.value)
         return None
 
@@ -334,7 +342,8 @@ class AccessState:
         owner = repository.partition("/")[0]
         lists = self.lists
         for name in (repository, *self.spellings(repository)) if self.present_owner(owner) != owner else ():
-            if (listing := lists.get(lists.id_of(name))) and listing.state == "live":
+            listing = lists.get(lists.id_of(name))
+            if listing and listing.state == "live":
                 return "" if name == repository else name
         return ""
 
@@ -383,10 +392,12 @@ class _View(Mapping[Key, Item]):
         self._keys = keys
 
     def get(self, key: Key, default: Any = None) -> Any:
-        return default if (item := self._lookup(key)) is None else item
+        item = self._lookup(key)
+        return default if item is None else item
 
     def __getitem__(self, key: Key) -> Item:
-        if (item := self._lookup(key)) is None:
+        item = self._lookup(key)
+        if item is None:
             raise KeyError(key)
         return item
 
@@ -432,6 +443,7 @@ class StoredBlobs:
 
     def get(self, key: RefName, default: Any = None) -> Any:
         if key in self._edits:
-            return default if (blob := self._edits[key]) is None else blob
+            blob = self._edits[key]
+            return default if blob is None else blob
         ref = self._refs.get(key) if stays_on_disk(key) and is_access_tag(key) else None
         return default if ref is None else self._blob_of(ref.oid)

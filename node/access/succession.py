@@ -71,7 +71,8 @@ def successor(credential: Held, before: Record | None, after: Record | None) -> 
     """Returns the credential's new version after a change, or ``None`` if the change revoked the credential.
 
     Rotating ``laptop`` again overwrites ``laptop~``. That is not a revocation, so the new ``laptop~`` token is returned."""
-    if found := credential.within(after):
+    found = credential.within(after)
+    if found:
         return found
     rotated = held(before, credential.label.removesuffix("~")) if credential.label.endswith("~") else None
     found = rotated.within(after) if rotated else None

@@ -187,9 +187,11 @@ def _terms_in_part(entry: PartEntry | Dropped) -> Iterator[tuple[Term, str, str]
         yield Term.DROPPED, "", entry.part
         return
     yield Term.ENTRY, entry.part, entry.key
-    if isinstance(token := entry.value, Token):
+    token = entry.value
+    if isinstance(token, Token):
         yield Term.TOKEN_ENTRY, token.sha256, entry.part
-        if maker := maker_of(token):
+        maker = maker_of(token)
+        if maker:
             yield Term.MAKER_ENTRY, maker, f"{entry.part}/{entry.key}"
         if token.expires_at:
             yield Term.EXPIRY, entry.part, f"{max(0, int(token.expires_at.timestamp())):012}"

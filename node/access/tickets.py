@@ -23,7 +23,8 @@ def issue(by: Credential, repository: RepoId, right: Right, cluster: str, node: 
 
 
 def credential(ticket: str, cluster: str, now: Now, verify: Verify) -> Credential:
-    if (payload := _FORM.open(ticket.removeprefix(PREFIX), cluster, now.earliest_ms, verify)) is None:
+    payload = _FORM.open(ticket.removeprefix(PREFIX), cluster, now.earliest_ms, verify)
+    if payload is None:
         return Credential(flaw="this ticket has expired, or is not from this cluster: run the command again")
     if not now.ahead(payload.ends_ms):
         return Credential(unsure=UNDECIDED_EXPIRY)

@@ -175,7 +175,8 @@ class Run:
 
     def _save_rights(self) -> int:
         self._save(ACCESS_REPOSITORY.key)
-        if (saved := self._saved.get(ACCESS_REPOSITORY.key)) and saved.position.version != self._lists_version:
+        saved = self._saved.get(ACCESS_REPOSITORY.key)
+        if saved and saved.position.version != self._lists_version:
             try:
                 self._lists = lists_in(
                     self._folder, saved, saved_value(self._folder, ACCESS_REPOSITORY.key, saved, self._source.signers)
@@ -227,7 +228,8 @@ class Run:
                     self._warn([f"{name} is saved, but no node could send its large file {file}" for file in files])
                     self.incomplete[name] = dict.fromkeys(files)
                 self.unfinished.discard(name)
-                if command := unfinished_command(register):
+                command = unfinished_command(register)
+                if command:
                     self.unfinished.add(name)
                     self._reporter.warning(
                         f"{self.reference(name)} is saved incomplete: '{command}' has not finished writing it"

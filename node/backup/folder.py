@@ -235,7 +235,8 @@ class Folder:
         raise Damaged(file, "does not match its checksum")
 
     def _table(self, digest: str, kind: type[Value]) -> Mapping[RepoId, Value]:
-        self.check(file := file_of(digest, "table"))
+        file = file_of(digest, "table")
+        self.check(file)
         with self._reading(file), (self.path / file).open("rb") as lines:
             return DiskMap(kind, ((key, msgspec.convert(value, kind)) for key, value in map(msgspec.json.decode, lines)))
 
@@ -317,7 +318,8 @@ def writing(path: Path) -> Iterator[Folder]:
     """Locks the folder exclusively, and initializes it if it is new or empty. Raises ``CommandError``."""
     if os.path.isfile(path):
         raise CommandError(f"{path} is a file: specify a new or an empty folder", Exit.USAGE)
-    if data := next((each for each in Path(os.path.realpath(path)).parents if os.path.isfile(each / _JOURNAL)), None):
+    data = next((each for each in Path(os.path.realpath(path)).parents if os.path.isfile(each / _JOURNAL)), None)
+    if data:
         raise CommandError(
             f"{data} is a node's data directory; a backup there would be lost with the node: use another disk", Exit.USAGE
         )
@@ -339,7 +341,8 @@ def writing(path: Path) -> Iterator[Folder]:
 
 
 def _making_room(folder: Folder) -> str:
-    if not (keep := len(folder.numbers()) // 2):
+    keep = len(folder.numbers()) // 2
+    if not keep:
         return "make room, and run it again"
     return f"make room, and run it again; to remove old backups, run: gitquorum backup prune {folder.quoted} --keep {keep}"
 

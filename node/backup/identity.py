@@ -54,7 +54,8 @@ def is_from(folder: Folder, backup: Backup, source: Source) -> bool:
         [ACCESS_REPOSITORY.key] if backup.cluster_id and ACCESS_REPOSITORY.key in backup.repositories else backup.repositories
     )
     for key in keys:
-        if found := source.snapshot(key):
+        found = source.snapshot(key)
+        if found:
             if source.has_committed(key, backup.repositories[key].position):
                 return True
             with suppress(Damaged):
@@ -152,7 +153,8 @@ class Identity:
         if not (creation.restored_from == saved.position.digest or is_namesake or is_sibling):
             return "other"
         wanted = wanted_of(self._folder, backup, saved_id)
-        if (relation := self._by_content(wanted, present)) == "same":
+        relation = self._by_content(wanted, present)
+        if relation == "same":
             return relation
         if creation.restored_from == saved.position.digest or (is_sibling and _Content.of(present).includes(wanted)):
             return "ahead"
@@ -162,7 +164,8 @@ class Identity:
         """Whether the folder shows that ``origin`` is a later version of the saved repository."""
         saved = backup.repositories[saved_id]
         later = self._folder.backup(origin.number)
-        if (creation := later.repositories[origin.repository].creation) and creation.restored_from == saved.position.digest:
+        creation = later.repositories[origin.repository].creation
+        if creation and creation.restored_from == saved.position.digest:
             return True
         value = value_of(self._folder, later, origin.repository)
         if origin.repository != saved_id or not value.deleted_at_version < saved.position.version < value.position.version:
@@ -178,7 +181,8 @@ class Identity:
             return "same"
         if ours.refs.keys() <= theirs.refs.keys() and ours.files <= theirs.files:
             with suppress(CommandError), linked(self._folder, saved.needs(0).packs, saved.object_format) as objects:
-                return "behind" if objects.present(tips := set(ours.refs.values())) == tips else "diverged"
+                tips = set(ours.refs.values())
+                return "behind" if objects.present(tips) == tips else "diverged"
         return "diverged"
 
     def renamed(self, saved_id: RepoId, saved_name: RepoId) -> Iterator[tuple[RepoId, Register]]:

@@ -122,7 +122,8 @@ class Losses:
     def _has_lacking_files(self, backup: Backup, copy: OnlyCopy) -> bool:
         """Whether the saved repository has large files that it refers to and lacks today, as after a recovery."""
         own = (key for key in self._not_uploaded if key == copy.repository or self._made.key_of(key) == copy.name)
-        if not (lacking := [file for key in own for file in self._not_uploaded[key]]):
+        lacking = [file for key in own for file in self._not_uploaded[key]]
+        if not lacking:
             return False
         files = value_of(self._folder, backup, copy.repository).files
         return any(file in files and self._folder.has(files[file].file) for file in lacking)

@@ -30,7 +30,8 @@ class Objects(LocalRepository):
         at = 0
         for _ in oids:
             start = output.index(b"\n", at) + 1
-            if not (size := output[at : start - 1]).isdigit():
+            size = output[at : start - 1]
+            if not size.isdigit():
                 raise CommandError(f"an object of the backup cannot be read: {size.decode()}")
             found.append(output[start : start + int(size)])
             at = start + int(size) + 1

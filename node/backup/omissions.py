@@ -71,7 +71,8 @@ def relations(backup: Backup, lists: Lists, restored: Mapping[RepoId, RepoId], *
             yield f"{name}: the record that it is a fork of {lists.name_of(creation.parent)}"
         yield from (f"{name}: its outpost in {each.region}" for each in (listing.outposts if listing else ()))
     for former, entry in lists.entries.items():
-        if (key := lists.id_of(former)) in restored and former != backup.key_of(key) and former not in generated:
+        key = lists.id_of(former)
+        if key in restored and former != backup.key_of(key) and former not in generated:
             yield f"{restored[key]}: the redirect from {former}"
         if trash and entry.listing and entry.listing.state == "trash":
             yield f"{lists.name_of(former)}: it was in the trash, which is not backed up"

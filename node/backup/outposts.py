@@ -29,7 +29,8 @@ def merged(home: Register, outposts: Mapping[str, Register]) -> Register:
         other = (
             ref for ref, value in outpost.refs.items() if not ref.startswith(NODE_PREFIXES) and value != home.refs.get(ref)
         )
-        if kept := {ref: outpost.refs[ref] for ref in other if not in_step or is_unsent(outpost.refs, ref)}:
+        kept = {ref: outpost.refs[ref] for ref in other if not in_step or is_unsent(outpost.refs, ref)}
+        if kept:
             refs |= {recovered_ref(next(conflict_refs(region, ref, value.oid))): value for ref, value in kept.items()}
             packs = packs.changed(dict(outpost.packs))
             files = files.changed(dict(outpost.files))

@@ -28,7 +28,8 @@ class Owners:
         self._saved = set(repositories) if self._earlier or self._later else set()
 
     def owner(self, name: str) -> str:
-        return self._later.get(then := self._earlier.get(name, name), then)
+        then = self._earlier.get(name, name)
+        return self._later.get(then, then)
 
     def moved(self, name: str) -> str:
         """Replaces the owner in a repository's saved name, or in a pattern such as ``acme/*``."""

@@ -43,9 +43,11 @@ def prune_backups(path: Path, keep: int, give_up: Collection[int] = (), *, dry_r
 def remove_old(folder: Folder, keep: int, give_up: Collection[int] = (), *, dry_run: bool = False) -> Pruned:
     """Removes nothing if the files of the remaining backups cannot be determined. Raises ``CommandError`` and ``OSError``."""
     numbers = folder.numbers()
-    if unknown := [each for each in give_up if each > numbers[-1] and not folder.given_up(each).exists()]:
+    unknown = [each for each in give_up if each > numbers[-1] and not folder.given_up(each).exists()]
+    if unknown:
         raise CommandError(f"there is no backup {unknown[0]}; see: gitquorum backup verify {folder.quoted}", Exit.NOT_FOUND)
-    if not (rest := [number for number in numbers if number not in give_up]):
+    rest = [number for number in numbers if number not in give_up]
+    if not rest:
         raise CommandError("--give-up would leave no backup; to remove all, delete the folder", Exit.USAGE)
     needed: DiskMap[str, bool] = disk_set()
     number = rest[-1]
@@ -80,7 +82,8 @@ def notices(path: Path, reasons: Collection[Protected], last_copies: Sequence[st
     interrupted = Notes(folder).interrupted()
     for number in (each.number for each in reasons if each.reason == "interrupted" and interrupted.get(each.number)):
         yield f"to finish that restore, run: {interrupted[number]}"
-    if numbers := sorted({each.number for each in reasons}):
+    numbers = sorted({each.number for each in reasons})
+    if numbers:
         options = " ".join(f"--give-up {number}" for number in numbers[:SHOWN_MAX])
         yield f"to lose it for good, run: gitquorum backup prune {folder.quoted} --keep {len(folder.numbers())} {options}"
 
@@ -89,7 +92,8 @@ def _add_needed(folder: Folder, number: int, needed: DiskMap[str, bool]) -> None
     backup = folder.backup(number)
     needed.update((file_of(table, "table"), True) for table in backup.tables or ())
     for key, saved in backup.repositories.items():
-        if (file := file_of(saved.snapshot, "snapshot")) not in needed:
+        file = file_of(saved.snapshot, "snapshot")
+        if file not in needed:
             needed[file] = True
             needed.update((each, True) for each in needed_by(value_of(folder, backup, key)))
 
@@ -118,7 +122,8 @@ def _remove(folder: Folder, pruned: Pruned, give_up: Collection[int], unneeded: 
         (folder.path / file).unlink()
     (folder.path / "partial" / "file").unlink(missing_ok=True)
     Notes(folder).keep_only(pruned.kept)
-    if markers := set(folder.path.glob("backups/*.given-up")):
+    markers = set(folder.path.glob("backups/*.given-up"))
+    if markers:
         listed = {folder.given_up(copy.number) for _, backup in folder.newest_first() for copy in backup.only_copies or ()}
         for marker in markers - listed:
             marker.unlink()

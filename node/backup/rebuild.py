@@ -163,7 +163,8 @@ class Rebuild:
 
     def _was_renamed(self, key: RepoId, name: RepoId) -> bool:
         for new_name, present in self._identity.renamed(key, name):
-            if (relation := self._identity.relation(self._backup, key, present)) in CONTINUING:
+            relation = self._identity.relation(self._backup, key, present)
+            if relation in CONTINUING:
                 self._report.compared[name] = relation
                 self._report.left_out.append(f"{name}: it is now {new_name}; for a second copy, use --only {name} --as NAME")
                 return True
@@ -174,7 +175,8 @@ class Rebuild:
         this cluster, or in the one that was backed up."""
         if found is None:
             return self._unfinished_at_backup(key) if self._finish else None
-        if (origin := self._identity.origin(digest)) is None:
+        origin = self._identity.origin(digest)
+        if origin is None:
             return None
         rest = remainder(self._source, wanted_of(self._folder, self._folder.backup(origin.number), origin.repository), found)
         record = self._rights.protections.record(name)
@@ -230,7 +232,8 @@ class Rebuild:
         owner, _, short = name.partition("/")
         for number in count(1):
             suffix = SUGGESTED_SUFFIX + f"-{number}" * (number > 1)
-            holder = self._source.named(other := RepoId(f"{owner}/{short[: SEGMENT_MAX - len(suffix)]}{suffix}"))
+            other = RepoId(f"{owner}/{short[: SEGMENT_MAX - len(suffix)]}{suffix}")
+            holder = self._source.named(other)
             if holder or (other not in self.ids and other not in self._report.reserved):
                 yield other, holder
 
@@ -257,7 +260,8 @@ class Rebuild:
         if found and not (rest.refs or rest.files or rest.temporary):
             self._rights.protections.finish(name)
             return False
-        if stranger := self._rights.stranger(name):
+        stranger = self._rights.stranger(name)
+        if stranger:
             advice = self._suggest(replace(self._order, only=(self._backup.key_of(key),)), "run this")
             raise CommandError(f"this cluster's existing {stranger} would gain access to the repository; {advice}")
         metadata = list(filter(is_metadata, wanted.refs))
@@ -280,15 +284,18 @@ class Rebuild:
 
     def _not_copied(self, key: RepoId, name: RepoId, wanted: Register) -> Iterator[str]:
         yield from (f"{name}: its outpost in {region}" for home, region in self._backup.outposts.values() if home == key)
-        if recovered := len(wanted.refs.keys() - value_of(self._folder, self._backup, key).refs.keys()):
+        recovered = len(wanted.refs.keys() - value_of(self._folder, self._backup, key).refs.keys())
+        if recovered:
             yield f"{name}: conflicts and pushes that were not home; merge {counted(recovered, 'ref')} in {RECOVERED_PREFIX}"
         yield from (f"{name}: lock on {lock.path} ({lock.holder})" for lock in wanted.locks.values())
-        if command := unfinished_command(wanted):
+        command = unfinished_command(wanted)
+        if command:
             self._report.incomplete.append(name)
             yield f"{name}: all that '{command}' had not yet written at the backup; it stays incomplete"
             saved_name = self._backup.key_of(key)
             earlier = self._folder.newest_first(self._order.number)
-            if number := next((number for number, each in earlier if complete_copy(self._folder, each, saved_name)), 0):
+            number = next((number for number, each in earlier if complete_copy(self._folder, each, saved_name)), 0)
+            if number:
                 other = next(other for other, holder in self._other_names(name) if holder is None)
                 yield f"{name}: for the complete copy in backup {number}, {self._suggest(Order(number, (saved_name,), other))}"
         elif origin := self._unfinished_at_backup(key):
@@ -339,7 +346,8 @@ class Rebuild:
             check_with = f"gitquorum repo show {wanted.name}"
             return write(self._source.url, "POST", "/repos", body, check_with=check_with, key=creation_key)
 
-        home = listing.home if (listing := self._lists.get(key)) else ""
+        listing = self._lists.get(key)
+        home = listing.home if listing else ""
         answer = post(home=home) if home else post()
         if home and answer.problem.get("type") == "/problems/invalid-request":
             self._report.left_out.append(f"{wanted.name.lower()}: its home region {home}")

@@ -153,7 +153,8 @@ class Run:
         if not (order.trust_names or is_from(self._folder, backup, self._source)):
             raise CommandError("the backup is from another cluster, whose names may mean others: add --trust-names", Exit.USAGE)
         self.report.rights = rights.write_back()
-        if found := self._source.snapshot(ACCESS_REPOSITORY.key):
+        found = self._source.snapshot(ACCESS_REPOSITORY.key)
+        if found:
             self._notes.wrote_accounts(order.number, found[0].position)
         self.report.left_out += rights.left_out(set(), accounts=True)
 
@@ -236,6 +237,7 @@ class Run:
         """Names the repositories that the backup before the last one has, but neither the last one nor the cluster."""
         for number, backup in islice(self._folder.newest_first(order.number), 1):
             for key in (key for key in backup.repositories if key not in latest.repositories and key not in backup.outposts):
-                if not is_system(name := owners.repository(backup.key_of(key))) and self._source.named(name) is None:
+                name = owners.repository(backup.key_of(key))
+                if not is_system(name) and self._source.named(name) is None:
                     command = Order(number, (name,), trust_names=order.trust_names).command(self._folder)
                     yield f"{name}: it is not in the last backup; to use backup {number}, run: {command}"

@@ -51,7 +51,8 @@ class Protected:
 
 def protected(folder: Folder, numbers: Sequence[int], keep: int) -> list[Protected]:
     """Returns the reasons to keep more of these backups than the last ``keep``. Raises ``Damaged``."""
-    if not (old := numbers[:-keep]):
+    old = numbers[:-keep]
+    if not old:
         return []
     newest = folder.backup(numbers[-1])
     found = list(_only_copies(folder))

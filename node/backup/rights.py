@@ -212,7 +212,8 @@ class Rights:
         if account in patch:
             said.append(f"{account} keeps its admin flag and the token in use, and is neither disabled nor removed")
         living = (name for name, record in present.items() if record.get("kind") != "removed")
-        if newer := sorted(name for name in living if name not in self._saved and ("/" not in name or name.startswith(PREFIX))):
+        newer = sorted(name for name in living if name not in self._saved and ("/" not in name or name.startswith(PREFIX)))
+        if newer:
             said.append(f"not in the backup, and unchanged: {some(newer)}")
         return "; ".join([*said, *self._keys_left_out])
 
@@ -278,7 +279,8 @@ class Rights:
         said = []
         for name, record in self._wanted.items():
             for label, key in list(record.get("keys", {}).items()):
-                if (holder := holders.get(fingerprint_of_line(key["key"]), name)) != name:
+                holder = holders.get(fingerprint_of_line(key["key"]), name)
+                if holder != name:
                     del record["keys"][label]
                     said.append(f"the SSH key {name}/{label} is left out, because {holder} has it")
             if record.get("keys") == {}:

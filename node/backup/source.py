@@ -102,7 +102,8 @@ class Source:
 
     def names(self) -> Mapping[RepoId, RepoId]:
         """Maps repository IDs to lower-case names, for every repository that may exist."""
-        if (listed := all_copies(self.url, fresh=True)) is None:
+        listed = all_copies(self.url, fresh=True)
+        if listed is None:
             return {each: each for each in self.repositories()}
         return DiskMap(RepoId, ((each.id, RepoId(each.name.lower())) for each in listed if each.state == "live"))
 
@@ -117,7 +118,8 @@ class Source:
         """Returns the verified register and the snapshot's lines, or ``None`` if the repository does not exist. The lines are
         valid only until the next call. They are empty if the register equals the ``unless`` argument."""
         query = f"?unless={unless.position.digest}" if unless else ""
-        if (size := self._find(f"/{repository}{query}", repository, self._receive)) is None:
+        size = self._find(f"/{repository}{query}", repository, self._receive)
+        if size is None:
             return None
         if unless and not size:
             return unless, ()

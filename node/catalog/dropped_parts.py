@@ -36,7 +36,8 @@ def next_removal(access: AccessState) -> Tags:
 
 
 def _before(access: AccessState, tag: RefName) -> Record | None:
-    if key := key_of(tag):
+    key = key_of(tag)
+    if key:
         return _settings(access.lists.entries.get(key, NO_ENTRY))
     return access.value(tag) if is_right(tag) else None
 

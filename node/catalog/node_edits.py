@@ -91,7 +91,8 @@ def _check_home_can_spare(nodes: NodeList, node: NodeId, change: str) -> None:
 
 
 def stop_draining(nodes: NodeList, node: NodeId) -> NodeList:
-    if (state := member(nodes, node).state) not in ("active", "draining"):
+    state = member(nodes, node).state
+    if state not in ("active", "draining"):
         raise NodeChangeRefused(f"{node} is {state}, not draining; it will become active once the other nodes can reach it")
     return _in_state(nodes, node, "active")
 
@@ -124,7 +125,8 @@ def replace_keys(nodes: NodeList, node: NodeId, key: str, former: tuple[str, ...
     if not set(former).isdisjoint(record.retired_keys):
         raise NodeChangeRefused(f"{node} has been replaced meanwhile")
     retired = tuple(sorted({*record.retired_keys, *record.public_keys, *former}))
-    _check(nodes, node, replaced := replace(record, public_keys=(key,), retired_keys=retired))
+    replaced = replace(record, public_keys=(key,), retired_keys=retired)
+    _check(nodes, node, replaced)
     return _with(nodes, node, replaced)
 
 

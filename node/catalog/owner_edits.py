@@ -81,7 +81,8 @@ def mentions_replaced(access: AccessState, former: str) -> Tags:
         record = access.record(name)
         assert record is not None, "a search returns only readable records"
         tags |= parts.tags_of({name: _with_present_name(access, name, record, former)}) | touched(access.lists, name)
-        if (size_bytes := size_bytes + len(tags[tag_of(name)] or b"")) > CHANGED_BYTES_MAX:
+        size_bytes = size_bytes + len(tags[tag_of(name)] or b"")
+        if size_bytes > CHANGED_BYTES_MAX:
             break
     return tags
 
@@ -91,11 +92,13 @@ def trash_moved(access: AccessState, repositories: Iterable[RepoId]) -> Tags:
     ``Unfinished``."""
     tags: Tags = {}
     for repository in repositories:
-        if (listing := access.lists.get(repository)) is None or listing.state != "trash":
+        listing = access.lists.get(repository)
+        if listing is None or listing.state != "trash":
             continue
         if listing.pending:
             raise Unfinished(repository)
-        if (name := present_name(access, listing.name)) != listing.name:
+        name = present_name(access, listing.name)
+        if name != listing.name:
             tags |= listed(access.lists, repository, replace(listing, name=name))
     return tags
 

@@ -41,7 +41,8 @@ def abandoned(lists: Lists, repositories: Iterable[RepoId]) -> Tags:
     tags: Tags = {}
     for repository in repositories:
         now = lists.updated(tags)
-        if outpost := now.outpost(repository):
+        outpost = now.outpost(repository)
+        if outpost:
             tags |= outposts.abandoned(now, now.home_id(repository), outpost)
         else:
             given_up = replace(_listing(now, repository), state="abandoned", pending=False, settings=None, outposts=())

@@ -199,7 +199,8 @@ class Lists:
         entries: dict[str, Entry | None] = {}
         records: dict[str, bytes | None] = {**self.cluster}
         for tag, blob in blobs.items():
-            if key := key_of(tag):
+            key = key_of(tag)
+            if key:
                 try:
                     entries[key] = None if blob is None else decode(blob)
                 except msgspec.DecodeError as error:
@@ -254,7 +255,8 @@ class Lists:
 
     def holder(self, name: str) -> RepoId | None:
         """Returns the live repository that currently has this name."""
-        listing = self.get(repository := self.id_of(name))
+        repository = self.id_of(name)
+        listing = self.get(repository)
         return repository if listing and listing.state == "live" and listing.key == name.lower() else None
 
     def is_live(self, repository: str) -> bool:
@@ -277,7 +279,8 @@ class Lists:
             return name
         asked = requested_name(name)
         via = via or (name.via if isinstance(name, Resolved) else "")
-        listing = self.get(repository := self.id_of(via or asked.key))
+        repository = self.id_of(via or asked.key)
+        listing = self.get(repository)
         present = RepositoryName.parse(listing.name) if listing and listing.state == "live" else asked
         has_outposts = bool(listing and listing.outposts)
         return Resolved(present.owner, present.name, repository, asked, has_outposts=has_outposts, via=via)

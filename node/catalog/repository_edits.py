@@ -70,7 +70,8 @@ def created(
 
 def check_present_owner(access: AccessState, name: RepositoryName) -> None:
     """Raises ``RecordRefused`` if the name begins with a former name of an account or a group."""
-    if (present := access.present_owner(name.owner_id)) != name.owner_id:
+    present = access.present_owner(name.owner_id)
+    if present != name.owner_id:
         raise RecordRefused(f"the owner {name.owner_id} was renamed to {present}: use the name {present}/{name.name}")
 
 
@@ -141,7 +142,8 @@ def undeleted(access: AccessState, repository: RepoId, name: RepositoryName, ste
     after = replace(before, name=str(name), state="live", settings=None, until_ms=0, last=step, pending=True)
     tags = listed(access.lists, repository, after) | {tag_of(name.key): None}
     saved = before.settings and access.bound(before.settings)
-    if settings := _carried(saved, keep_access=_has_same_owner(access, before, name)):
+    settings = _carried(saved, keep_access=_has_same_owner(access, before, name))
+    if settings:
         keys = {label: key for label, key in settings.keys.items() if not access.key_holders(key.fingerprint)}
         taken = [label for label, token in inline(settings.tokens).items() if access.token(token.sha256)]
         tokens = parts.changed(settings.tokens, dict.fromkeys(taken))  # the secrets in a part stay reserved in the trash
@@ -196,7 +198,8 @@ def _check_free(access: AccessState, name: RepositoryName, repository: str = "")
     owners = access.names_of(access.present_owner(name.owner_id))
     if any(lists.holder(f"{owner}/{name.name}") not in (None, repository) for owner in owners):
         raise NameTaken(name)
-    if lists.get(former := lists.id_of(name.key)):
+    former = lists.id_of(name.key)
+    if lists.get(former):
         _settled(lists, former)
 
 

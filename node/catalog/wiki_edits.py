@@ -100,7 +100,8 @@ def with_wikis(
     result = dict(patch)
     notes = list[str]()
     for name, wiki in pairs.items():
-        if not isinstance(own := patch.get(wiki, {}), dict) or tag_of(wiki) in access.unreadable:
+        own = patch.get(wiki, {})
+        if not isinstance(own, dict) or tag_of(wiki) in access.unreadable:
             continue
         pair = _Pair(wiki, access.named(name), _after(access, changed, name), _after(access, changed, wiki))
         wish = patch[name] if isinstance(patch[name], dict) else dict.fromkeys(("public", "archived", "grants"))
@@ -112,7 +113,8 @@ def with_wikis(
             found += _archived(pair, allowed=is_admin(access, who, wiki))
         if follow and "grants" in wish and "grants" not in own:
             found += _grants(access, pair, wish["grants"], allowed=is_admin(access, who, wiki))
-        if more := {field: value for part, _ in found for field, value in part.items()}:
+        more = {field: value for part, _ in found for field, value in part.items()}
+        if more:
             result[wiki] = own | more
         notes += (note for _, note in found)
     return result, notes
@@ -184,7 +186,8 @@ def renamed(access: AccessState, repository: RepoId, name: RepositoryName, step:
     tags = naming.renamed(access, repository, name, step, keep_access=keep_access)
     if not tags:
         return Followed(tags)
-    if not (found := wiki_of(access, step.previous)):
+    found = wiki_of(access, step.previous)
+    if not found:
         return Followed(tags, adopted(access, name))
     wiki = access.lists.id_of(found)
     own_step = replace(step, previous=_shown(access.lists, found), key=None)
@@ -199,7 +202,8 @@ def renamed(access: AccessState, repository: RepoId, name: RepositoryName, step:
 def deleted(access: AccessState, who: Who, repository: RepoId, step: Transition) -> Followed:
     """Like ``repository_edits.deleted``, for a live repository."""
     tags = naming.deleted(access, repository, step)
-    if not (found := wiki_of(access, step.previous)):
+    found = wiki_of(access, step.previous)
+    if not found:
         return Followed(tags)
     if step.action == "trashed" and is_admin(access, who, found):
         wiki = access.lists.id_of(found)
@@ -223,7 +227,8 @@ def left_behind(access: AccessState, name: str, wiki: RepoId) -> tuple[dict[str,
 def undeleted(access: AccessState, repository: RepoId, name: RepositoryName, step: Transition) -> Followed:
     """Like ``repository_edits.undeleted``. The caller is an admin of the owner, and so of the wiki."""
     tags = naming.undeleted(access, repository, name, step)
-    if not (wiki := trashed_with(access.lists, repository)):
+    wiki = trashed_with(access.lists, repository)
+    if not wiki:
         return Followed(tags, adopted(access, name))
     own_step = replace(step, previous=access.lists.name_of(wiki))
     try:
@@ -238,14 +243,16 @@ def undeleted(access: AccessState, repository: RepoId, name: RepositoryName, ste
 def purged(access: AccessState, repository: RepoId, step: Transition) -> Followed:
     """Like ``repository_edits.deleted``, for a repository in the trash."""
     tags = naming.deleted(access, repository, step)
-    if not (wiki := trashed_with(access.lists, repository)):
+    wiki = trashed_with(access.lists, repository)
+    if not wiki:
         return Followed(tags)
     return Followed(tags, (f"the wiki stays in the trash; to erase it too, run: gitquorum repo purge --id {wiki}",))
 
 
 def trashed_with(lists: Lists, repository: RepoId) -> RepoId | None:
     """Returns the id of the wiki that the same write has moved to the trash, if it is still there."""
-    if (listing := lists.get(repository)) is None or listing.state != "trash":
+    listing = lists.get(repository)
+    if listing is None or listing.state != "trash":
         return None
     wiki = lists.id_of(listing.key + WIKI_SUFFIX)
     for _ in range(NAMESAKES_MAX):

@@ -34,7 +34,8 @@ def renames_of(owners: Iterable[tuple[str, Oid]], read: ReadBlobs) -> dict[str, 
         blobs = read(set(page.values()))
         for name, oid in page.items():
             with suppress(RecordRefused):
-                if isinstance(record := decode(name, blobs.get(oid, b"")), Removed) and record.renamed_to:
+                record = decode(name, blobs.get(oid, b""))
+                if isinstance(record, Removed) and record.renamed_to:
                     renames[name] = record.renamed_to
     return renames
 

@@ -26,7 +26,8 @@ def difference(before: Any, after: Any) -> dict[str, Any]:
     for name, value in after.items():
         old = before.get(name)
         if isinstance(value, dict) and isinstance(old, dict):
-            if inner := difference(old, value):
+            inner = difference(old, value)
+            if inner:
                 patch[name] = inner
         elif name not in before or old != value:
             patch[name] = value
@@ -75,7 +76,8 @@ def rules_naming(rules: Mapping[str, Mapping[str, Any]], is_kept: Callable[[str]
 def steps_of(patch: Patch, before: dict[str, ShownRecord]) -> list[Patch]:
     """Splits a patch into ordered requests. Revocations come first, and each account precedes the records that mention it."""
     ordered = dict(sorted(patch.items(), key=lambda item: _order(*item)))
-    if len(steps := list(portions(ordered, before))) == 1:
+    steps = list(portions(ordered, before))
+    if len(steps) == 1:
         return steps
     first = {name: taken for name, each in patch.items() if name in before and (taken := _revocations(each or {}))}
     # An owner's rules may name any account or group, so they come last.

@@ -59,12 +59,14 @@ def read_report(read: Callable[[int], bytes], hear: Callable[[int, bytes], objec
 
 def transaction_in(said: str) -> str:
     """Returns the ID of the transaction that a remark or a reason names, or an empty string."""
-    return found[1] if (found := _TXN.search(said)) else ""
+    found = _TXN.search(said)
+    return found[1] if found else ""
 
 
 def _packets(read: Callable[[int], bytes]) -> Iterator[bytes]:
     """Yields the payloads of pkt-lines, up to a flush packet or the first incomplete line."""
     with suppress(BadPktLine):
         while (length := packet_size(read(4)) - 4) > 0:
-            if len(payload := read(length)) == length:
+            payload = read(length)
+            if len(payload) == length:
                 yield payload

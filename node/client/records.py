@@ -77,8 +77,10 @@ def roles(url: str, repository: str, account: str = "") -> RepositoryAccess:
 def _pages(url: str, path: str, query: str, what: str, shape: type[Listing]) -> Iterator[Listing]:
     """Yields the pages of a listing. Nodes before 0.5.0 refuse ``query``, and are asked without it."""
     longer = f"{path}{'&' if '?' in path else '?'}{query}"
-    if (answer := get(url, longer)).problem.get("type") == "/problems/invalid-request":
-        answer = get(url, longer := path)
+    answer = get(url, longer)
+    if answer.problem.get("type") == "/problems/invalid-request":
+        longer = path
+        answer = get(url, longer)
     yield (page := answer.require(what, shape))
     while (cursor := page.get("next")) is not None:
         yield (page := get(url, f"{longer}&cursor={quote(cursor)}").require(what, shape))
@@ -211,7 +213,8 @@ def made_by(url: str, who: str) -> tuple[list[dict[str, str]], list[str]]:
 def _is_by(held: ShownToken | ShownKey | ShownJob, who: str, renames: Mapping[str, str]) -> bool:
     """A credential has the name that its creator had at the time."""
     account, _, label = held.get("by", "").rpartition("/")
-    return who in (present := renames.get(account, account), f"{present}/{label}")
+    present = renames.get(account, account)
+    return who in (present, f"{present}/{label}")
 
 
 def renames_in(records: Mapping[str, ShownRecord]) -> dict[str, str]:

@@ -50,7 +50,8 @@ def in_present_names(saved: Mapping[str, ShownRecord], present: Mapping[str, Sho
     later = {old: new for old, new in renames_in(present).items() if not {old, new} <= living}  # those are two owners
 
     def name_of(name: str) -> str:
-        return later.get(then := earlier.get(name, name), then)
+        then = earlier.get(name, name)
+        return later.get(then, then)
 
     if not (earlier or later):
         return dict(saved)

@@ -44,7 +44,8 @@ def pages_of_owner(
         if answer.status == 422 and query.pop("owner", None):  # releases before 0.4.0 cannot filter by owner
             continue
         yield answer.require(failed, shape), f"{owner}/" if owner and "owner" not in query else ""
-        if not (cursor := answer.body_as(Page).get("next")):
+        cursor = answer.body_as(Page).get("next")
+        if not cursor:
             return
 
 

@@ -50,7 +50,8 @@ def ca_file(url: str) -> Path | None:
     for file, is_member in _local:
         if is_member(url):
             return file
-    if (login := store.find(url)) and login.ca_file.exists():
+    login = store.find(url)
+    if login and login.ca_file.exists():
         return login.ca_file
     return _named_file()
 
@@ -118,7 +119,8 @@ def read_ca(path: Path) -> str:
         content = read_limited(file, path)
     if content.startswith(b"\x30\x82"):
         return ssl.DER_cert_to_PEM_cert(content)
-    if found := _CERTIFICATE.findall(decode(content, path, errors="replace")):
+    found = _CERTIFICATE.findall(decode(content, path, errors="replace"))
+    if found:
         return "\n".join(found) + "\n"
     if b"BEGIN TRUSTED CERTIFICATE" in content:  # dropping its trust settings could trust a CA that the file rejects
         advice = f"convert the CA's certificate with: openssl x509 -in {shlex.quote(str(path))} -out plain-ca.pem"

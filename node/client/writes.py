@@ -101,7 +101,8 @@ def outcome_at(url: str, address: str, limit_s: float, has_hope: Callable[[], bo
     while time.monotonic() < give_up_at and has_hope():
         with suppress(NodeSilent):
             answer = get(url, path)
-            if (outcome := answer.body_as(TransactionState).get("outcome")) in ("committed", "aborted"):
+            outcome = answer.body_as(TransactionState).get("outcome")
+            if outcome in ("committed", "aborted"):
                 return outcome
             if answer.status in (401, 403, 404) or outcome in ("rejected", "outpost"):
                 break

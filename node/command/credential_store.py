@@ -51,7 +51,8 @@ class CredentialStore:
     def secret(self, url: str) -> str:
         """Returns the secret for the node at ``url``, or an empty string if no secret is available or needed."""
         if url in self._peers:
-            return self.own(entry) if (entry := self._peers[url]) else ""
+            entry = self._peers[url]
+            return self.own(entry) if entry else ""
         cluster = self._cluster()
         node = self._node_at(cluster, url) if cluster else None
         if cluster is None or node is None or (self._prefers_token and os.environ.get(TOKEN_VARIABLE)):
@@ -69,7 +70,8 @@ class CredentialStore:
 
     def own(self, url: str) -> str:
         """Returns the user's own token, even if an operator's secret is available. Used for requests about the user."""
-        if given := clean_token(os.environ.get(TOKEN_VARIABLE, ""), TOKEN_VARIABLE):
+        given = clean_token(os.environ.get(TOKEN_VARIABLE, ""), TOKEN_VARIABLE)
+        if given:
             return given
         with self._lock:
             if url not in self._own:

@@ -36,7 +36,8 @@ def callback_for(function: Function, before: Callable[[], None]) -> Callable[...
 
 def _parsed(function: Function) -> Iterator[Parameter]:
     for parameter in signature(function).parameters.values():
-        if source := _source(parameter):
+        source = _source(parameter)
+        if source:
             yield from _parsed(source)
         else:
             optional = type(None) in get_args(getattr(parameter.annotation, "__origin__", None))

@@ -47,7 +47,8 @@ def resume_collection() -> None:
 
 class _Commands(UserDict[str, Any]):
     def __getitem__(self, name: str) -> Any:
-        if isinstance(entry := self.data[name], str):
+        entry = self.data[name]
+        if isinstance(entry, str):
             return _load(name, entry)
         entry.name = name
         return entry

@@ -50,7 +50,8 @@ class MachineNode(Home):
     @property
     def other_login(self) -> str:
         """The URL of the user's latest login, if that is for another cluster. No command prefers this node to such a login."""
-        return login.urls[0] if (login := store.find()) and not any(map(self.has_node, login.urls)) else ""
+        login = store.find()
+        return login.urls[0] if login and not any(map(self.has_node, login.urls)) else ""
 
 
 class BesideService(Home):

@@ -64,7 +64,8 @@ def home_of(context: typer.Context) -> Home:
 
 
 def _home_as_its_owner(context: typer.Context) -> Home:
-    if isinstance(home := home_of(context), MachineNode):
+    home = home_of(context)
+    if isinstance(home, MachineNode):
         context.with_resource(as_owner_of(home.folder))
     return home
 
@@ -107,7 +108,8 @@ def cluster_of(context: typer.Context, node: str | None = None, *, partial: bool
         url = first_alive(login.urls, local=False) if len(login.urls) > 1 else login.urls[0]
     if url is None or chosen.home.has_node(url):
         if not chosen.home.exists and not chosen.home.config.is_file():
-            if (machine := MachineNode()).is_locked and not chosen.home_is_named:
+            machine = MachineNode()
+            if machine.is_locked and not chosen.home_is_named:
                 advice = "run this command with sudo, or sign in with: gitquorum login URL"
                 raise CommandError(f"you may not read this machine's node in {machine.folder}; {advice}", Exit.NOT_FOUND)
             raise NoCluster(chosen.home.folder, "to use a remote one, run: gitquorum login URL")

@@ -36,7 +36,8 @@ class LruCache(Generic[Key, Value]):
 
     def get(self, key: Key) -> Value | None:
         with self._lock:
-            if (entry := self._entries.pop(key, None)) is None:
+            entry = self._entries.pop(key, None)
+            if entry is None:
                 return None
             self._entries[key] = entry
             return entry[0]
@@ -71,5 +72,6 @@ class LruCache(Generic[Key, Value]):
         return copy
 
     def _remove(self, key: Key) -> None:
-        if (entry := self._entries.pop(key, None)) is not None:
+        entry = self._entries.pop(key, None)
+        if entry is not None:
             self._size -= entry[1]

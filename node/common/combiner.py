@@ -40,7 +40,8 @@ class Combiner(Generic[Key, Item, Result]):
             while queue:
                 batch = []
                 while queue and len(batch) < self._batch_max:
-                    if not (waiting := queue.popleft())[1].done():
+                    waiting = queue.popleft()
+                    if not waiting[1].done():
                         batch.append(waiting)
                 if batch:
                     await self._answer(key, batch)

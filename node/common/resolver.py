@@ -18,7 +18,8 @@ class HintedResolver(ThreadedResolver):
         self._hints = hints
 
     async def resolve(self, host: str, port: int = 0, family: socket.AddressFamily = socket.AF_INET) -> list[ResolveResult]:
-        if not (addresses := self._hints and self._hints.get(host)):
+        addresses = self._hints and self._hints.get(host)
+        if not addresses:
             return await super().resolve(host, port, family)
         flags = socket.AI_NUMERICHOST | socket.AI_NUMERICSERV
         families = ((each, socket.AF_INET6 if ":" in each else socket.AF_INET) for each in addresses)

@@ -125,14 +125,16 @@ def write_authorities(authorities: Sequence[Authority], certificate_file: Path, 
     folder = certificate_file.parent
     stored = _read_keys(folder)
     authorities = [Authority(each.certificate, each.private + stored) for each in authorities]
-    if absent := b"".join(each.private for each in authorities if Authority(each.certificate, stored).key is None):
+    absent = b"".join(each.private for each in authorities if Authority(each.certificate, stored).key is None)
+    if absent:
         replace_file(folder / CA_KEY, stored + absent)
     issuers = authorities[-1:] if switch else authorities
     certificate = read_certificates(certificate_file)[0]
     if not any(each.has_issued(certificate) for each in issuers):
         issuers[0].issue(names_in(certificate), certificate_file, key_file)
     replace_file(folder / CA, b"".join(each.certificate.public_bytes(Encoding.PEM) for each in authorities), public=True)
-    if keys := b"".join(each.private for each in authorities):
+    keys = b"".join(each.private for each in authorities)
+    if keys:
         replace_file(folder / CA_KEY, keys)
 
 

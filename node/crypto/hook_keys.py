@@ -34,7 +34,8 @@ class HookKeys:
 
     def current(self) -> tuple[bytes, ...]:
         """Returns the keys, rereading the files if they have changed. If the files are invalid, returns the previous keys."""
-        if (seen := self._state()) != self._seen:
+        seen = self._state()
+        if seen != self._seen:
             self._seen = seen
             try:
                 self._keys = read_hook_keys(self._path)

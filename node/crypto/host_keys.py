@@ -82,7 +82,8 @@ class HostKeys:
 
     def reload(self) -> bool:
         """Reloads the file if it has changed. Returns whether the keys have changed."""
-        if (seen := state_of(self._path)) == self._seen:
+        seen = state_of(self._path)
+        if seen == self._seen:
             return False
         self._seen = seen
         before = self.public

@@ -23,7 +23,8 @@ def renew_if_due(certificate_file: Path, key_file: Path, now: Now) -> x509.Certi
         issuer = own_issuer(certificate, certificate_file.parent)
         if issuer is None or not Validity.of(certificate_file).is_due(now):
             return None
-        if not (key := read_tls_key(key_file)) or key.public_key() != certificate.public_key():
+        key = read_tls_key(key_file)
+        if not key or key.public_key() != certificate.public_key():
             raise KeyRefused(f"{key_file} does not belong to {certificate_file}")  # an operator may be replacing both
         return issuer.issue(names_in(certificate), certificate_file, key_file, now.best)
 

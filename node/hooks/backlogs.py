@@ -114,7 +114,8 @@ def oldest_events(backlogs: list[Backlog], now: float) -> tuple[tuple[str, RepoI
 
 def hook_of(access: AccessState, hook_id: str) -> Hook | None:
     """The reverse of ``id_of``. Returns ``None`` if the hook has been removed or replaced."""
-    hook = access.hook(name := hook_id.rpartition("@")[0])
+    name = hook_id.rpartition("@")[0]
+    hook = access.hook(name)
     return hook if hook and id_of(name, hook) == hook_id else None
 
 

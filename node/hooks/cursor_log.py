@@ -42,7 +42,8 @@ class CursorLog:
                 self.add(stored[first : first + PAGE])
                 await asyncio.sleep(0)  # there may be 100,000 cursors
         ids = {id_of(*each) for each in hooks.items()}
-        if removed := {id_of(*each) for each in self._hooks.items()} - ids:
+        removed = {id_of(*each) for each in self._hooks.items()} - ids
+        if removed:
             self._cursors = {key: found for key, found in self._cursors.items() if key[0] not in removed}
         self._hooks, self.digest = hooks, digest_of(*sorted(ids))
         return True

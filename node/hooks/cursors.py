@@ -48,7 +48,9 @@ class Cursors:
             known = await self._read([key_of(cursor) for cursor in cursors])
             risen = []
             for cursor in cursors:
-                if (new := higher(known[key := key_of(cursor)], cursor)) != known[key]:
+                key = key_of(cursor)
+                new = higher(known[key], cursor)
+                if new != known[key]:
                     self._unsaved[key] = known[key] = new
                     risen.append(new)
             return risen
@@ -68,7 +70,8 @@ class Cursors:
             self._pruned = ""
             with self._logged():
                 hooks = await self._file.hooks(after, PRUNED_MAX)
-                if removed := [hook for hook in hooks if not exists(hook)]:
+                removed = [hook for hook in hooks if not exists(hook)]
+                if removed:
                     await self._file.remove(removed)
                 self._pruned = hooks[-1] if len(hooks) == PRUNED_MAX else ""
             return bool(self._pruned)
@@ -86,7 +89,8 @@ class Cursors:
 
     async def _read(self, keys: Collection[CursorKey]) -> dict[CursorKey, HookCursor]:
         found = {key: self._unsaved.get(key) or HookCursor(*key, 0, 0) for key in keys}
-        if stored := [key for key in found if key not in self._unsaved]:
+        stored = [key for key in found if key not in self._unsaved]
+        if stored:
             with self._logged():
                 found |= {key_of(cursor): cursor for cursor in await self._file.read(stored)}
         return found

@@ -143,7 +143,8 @@ class Delivery:
         end = version if register.exists else deleted_at  # the history may continue with voter changes after a deletion
         if listing and listing.last and register.exists:
             since = max(start, deleted_at)
-            if (arrival := await past.arrival(since, register.position.version, is_foreign)) > since:
+            arrival = await past.arrival(since, register.position.version, is_foreign)
+            if arrival > since:
                 start = arrival
         if start >= end:
             return None
@@ -241,7 +242,8 @@ class Delivery:
             shown = github.repository(config, key, access.lists.shown(register), head, access, at_ms // 1000)
             tagged = branch_at.get(added.head.oid) if added.head and ref.startswith("refs/tags/") else None
             body = msgspec.json.encode(github.push(shown, github.user(config, pusher), ref, old, new, added, base, tagged))
-            if not (reception := await self._send(name, hook, event, body)).ok:
+            reception = await self._send(name, hook, event, body)
+            if not reception.ok:
                 break
             self._delivered[id_of(name, hook), event] = None
         return reception
@@ -252,7 +254,8 @@ class Delivery:
         return reception
 
     async def _post(self, name: str, hook: Hook, kind: str, event: str, body: bytes) -> Reception:
-        if obstacle := self.obstacle(hook):
+        obstacle = self.obstacle(hook)
+        if obstacle:
             return Reception(0, obstacle)
         at_s = self._cluster.peers.clock.wall_ms() // 1000
         as_form = hook.content_type != "json"

@@ -127,7 +127,8 @@ class EventHistory:
     async def arrival(self, start: int, end: int, is_foreign: Callable[[str], bool]) -> int:
         """Returns the version before the last rename away from a foreign name, or ``start`` if there is no such rename."""
         async for change in self._changes(start, end):
-            if (label := change.requests[0].label) and is_foreign(Event.of(label.text).previous):
+            label = change.requests[0].label
+            if label and is_foreign(Event.of(label.text).previous):
                 start = change.base.version
         return start
 

@@ -56,7 +56,8 @@ class Exchange:
 
     def check_all_able(self) -> None:
         """Raises ``RecordRefused`` unless all nodes support webhooks. An older node would treat a hook's record as damaged."""
-        if missing := sorted(self._peers.others - self.able):
+        missing = sorted(self._peers.others - self.able)
+        if missing:
             raise RecordRefused(f"all nodes must run a version that supports webhooks: start or upgrade {', '.join(missing)}")
 
     async def follow(self, access: AccessState) -> bool:

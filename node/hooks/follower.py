@@ -116,7 +116,8 @@ class Follower:
             self.begin_again()
         elif old is not None and old is not new:
             added = (tag for tag in new.keys_changed_since(old) if tag.startswith(tag_of(PREFIX)) and tag not in old)
-            if times := [hook.since for hook in map(access.value, added) if isinstance(hook, Hook)]:
+            times = [hook.since for hook in map(access.value, added) if isinstance(hook, Hook)]
+            if times:
                 since = min(times)
                 while self._reads and self._reads[-1][0] >= since:
                     self._reads.pop()
@@ -143,14 +144,16 @@ class Follower:
             await self._queue([(row, hooks) for row in rows if row.repository == repository], 0)
 
     def _is_queued(self, hook_id: str, repository: RepoId) -> bool:
-        return (backlog := self._backlogs.get(hook_id)) is not None and repository in backlog.waiting
+        backlog = self._backlogs.get(hook_id)
+        return backlog is not None and repository in backlog.waiting
 
     async def _queue(self, rows: Sequence[tuple[Held, Mapping[str, Hook]]], sequence: int) -> None:
         me = self._env.config.me
         cursors = await self._cursors.of([(id_of(*each), row.repository) for row, hooks in rows for each in hooks.items()])
         for row, hooks in rows:
             voters, version = row.voters or VoterSet((me,)), row.position.version  # send the event even if the row is damaged
-            if copy := self._backlogs.located(row.repository, voters if me in voters.nodes else None, sequence):
+            copy = self._backlogs.located(row.repository, voters if me in voters.nodes else None, sequence)
+            if copy:
                 for name, hook in hooks.items():
                     if version > cursors[id_of(name, hook), row.repository].seen:
                         self._backlogs.moved(name, hook, row.repository, version, copy, self._env.clock.now())

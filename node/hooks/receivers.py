@@ -149,6 +149,7 @@ def _retry_after_s(headers: Mapping[str, str]) -> float:
 
 def _timestamp(date: str) -> float:
     try:
-        return float(mktime_tz(parsed)) if (parsed := parsedate_tz(date)) else 0.0
+        parsed = parsedate_tz(date)
+        return float(mktime_tz(parsed)) if parsed else 0.0
     except (ValueError, OverflowError, IndexError):
         return 0.0

@@ -172,7 +172,8 @@ class Sender:
         return has_hooks
 
     async def _upkeep(self) -> None:
-        if (now := self._env.clock.now()) >= self._upkeep_at:
+        now = self._env.clock.now()
+        if now >= self._upkeep_at:
             self._upkeep_at = now + UPKEEP_S
             await self._follower.save()
             await self._cursors.prune(self._may_exist)
@@ -189,7 +190,8 @@ class Sender:
         self._ready = []
         self._replicas.check()
         await self._follower.follow()
-        if not (examined := self.backlogs.examine(self._access.state, self._env.clock.now())):
+        examined = self.backlogs.examine(self._access.state, self._env.clock.now())
+        if not examined:
             return
         alive = self.exchange.able - self._cluster.peers.heartbeats.unanswering
         pages = await self.exchange.ask(self._questions(examined, alive))

@@ -34,7 +34,8 @@ def absent_from(url: str, name: str, pointers: Sequence[Pointer]) -> list[Pointe
     for first in range(0, len(pointers), BATCH_FILES):
         batch = pointers[first : first + BATCH_FILES]
         # Prefer an upload query, which also reveals files that the nodes have lost. Archived repositories allow only downloads.
-        if (answer := _ask(url, name, "upload", batch)).ok:
+        answer = _ask(url, name, "upload", batch)
+        if answer.ok:
             absent.update(
                 each["oid"] for each in answer.body_as(dict[str, Any])["objects"] if "actions" in each or "error" in each
             )
@@ -66,7 +67,8 @@ def collect(
     # First let git-lfs pick the server, as in a clone. Then try other servers, in case the one in .lfsconfig is gone.
     named = list(dict.fromkeys(server for server in servers if server.startswith(_WEB)))
     for server in ("", _endpoint(source.url), *named[:SERVERS_MAX]):
-        if lacking := [each for each in wanted if each.sha256 not in files]:
+        lacking = [each for each in wanted if each.sha256 not in files]
+        if lacking:
             with suppress(CommandError):
                 _fetch(source, folder, lacking, server)
             files |= {each.sha256: each.file_in(folder.large_files) for each in lacking if _is_intact(folder.large_files, each)}

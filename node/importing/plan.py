@@ -39,7 +39,8 @@ def plan(
     clashing = {ref for ref in extra if any(folder in there for folder in _folders(ref))}
     blocked = {folder for ref in clashing for folder in _folders(ref)}
     for ref in there:
-        if above := extra.intersection(_folders(ref)):
+        above = extra.intersection(_folders(ref))
+        if above:
             clashing |= above
             blocked.add(ref)
     for ref, oid in there.items():

@@ -41,7 +41,8 @@ def pointers_in(local: LocalRepository, tips: Iterable[str]) -> list[Pointer]:
     with local.reading("cat-file", "--buffer", "--batch", given=small) as output:
         while header := output.readline().split():
             blob = output.read(int(header[2]) + 1)[:-1]
-            if (sha256 := file_named_by(blob)) and (size := _SIZE.search(blob)):
+            sha256 = file_named_by(blob)
+            if sha256 and (size := _SIZE.search(blob)):
                 files[header[0].decode()] = sha256, int(size[1])
     found: dict[str, Pointer] = {}
     if files:  # skip the history walk if there are no pointers, as in most repositories

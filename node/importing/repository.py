@@ -138,7 +138,8 @@ class _Import:
         if not (self._job.update and get(self._url, self._path).ok):
             self._create(head, selected.object_format)
         found = get(self._url, self._path).require(self._name, Repository)
-        if (present := found.get("repo_id", self._name)).lower() != self._repository.key:
+        present = found.get("repo_id", self._name)
+        if present.lower() != self._repository.key:
             raise CommandError(f"{self._name} was renamed to {present}; use that name", Exit.NOT_FOUND)
         self._limits = found.get("limits", {})
         selection = select(listing, self._limits.get("level", LOWEST), skip_invalid=self._job.skip_invalid_refs)
@@ -252,7 +253,8 @@ class _Import:
 
     @contextmanager
     def _marked_if_slow(self) -> Iterator[None]:
-        (timer := threading.Timer(QUICK_S, self._mark_incomplete)).start()
+        timer = threading.Timer(QUICK_S, self._mark_incomplete)
+        timer.start()
         try:
             yield
         finally:
@@ -297,7 +299,8 @@ class _Import:
         if any(ref.startswith(CONFLICTS_PREFIX) for ref in refs):
             self._reporter.progress(f"the refs below {CONFLICTS_PREFIX} are stored below {RECOVERED_PREFIX}")
         known = self._local.present(here.values())
-        if unknown := [ref for ref, oid in here.items() if oid not in known and ref in refs]:
+        unknown = [ref for ref, oid in here.items() if oid not in known and ref in refs]
+        if unknown:
             with suppress(CommandError):
                 cluster.fetch(self._folder.copy, unknown[:UNKNOWN_TIPS_MAX])
         return {recovered_ref(ref): oid for ref, oid in refs.items()}
@@ -311,11 +314,13 @@ class _Import:
             self._reporter.progress(f"reading {counted(len(wanted), 'large file')}")
         files, reason = collect(self._source, self._folder, wanted, servers)
         for sha256, path in files.items():
-            if (size := path.stat().st_size) > (limit := self._limits.get("lfs_file_bytes_max", size)):
+            size = path.stat().st_size
+            if size > (limit := self._limits.get("lfs_file_bytes_max", size)):
                 raise CommandError(
                     f"large file {sha256} has {size:,} bytes, and the limit is {limit:,}; raise lfs_file_bytes_max on the nodes"
                 )
-        if lacking := [str(each) for each in wanted if each.sha256 not in files]:
+        lacking = [str(each) for each in wanted if each.sha256 not in files]
+        if lacking:
             try:
                 self._source.listing()
             except CommandError as error:

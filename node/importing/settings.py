@@ -11,7 +11,8 @@ from node.client.rest import get
 
 def set_settings(url: str, name: str, settings: Mapping[str, object]) -> None:
     """``None`` leaves a setting unchanged."""
-    if wanted := {key: value for key, value in settings.items() if value is not None}:
+    wanted = {key: value for key, value in settings.items() if value is not None}
+    if wanted:
         failed = f"the settings of {name} were not changed"
         change(url, {repository_name(name).key: wanted}, failed, check_with=f"gitquorum repo access {name}")
 

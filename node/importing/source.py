@@ -71,7 +71,8 @@ class Remote:
             try:
                 return self.git(command, *arguments, options=options)
             except CommandError:
-                if not self.retry(failures := failures + 1):
+                failures = failures + 1
+                if not self.retry(failures):
                     raise
 
     def git(self, command: str, *arguments: str, options: Sequence[str] = (), settings: Settings = ()) -> str:

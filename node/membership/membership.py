@@ -262,7 +262,8 @@ class Membership:
         self._open()
 
     async def _grace(self) -> None:
-        if (left_s := self._grace_ends_at - self._env.clock.now()) > 0:
+        left_s = self._grace_ends_at - self._env.clock.now()
+        if left_s > 0:
             await asyncio.sleep(left_s)
 
     async def _hello_all(self, timeout_s: float = HELLO_S) -> dict[NodeId, Pong | None]:
@@ -443,9 +444,11 @@ class Membership:
             raise RejoinRefused(
                 "this node's journal must be repaired before the rejoin begins; try again when the repair has finished"
             )
-        if strangers := sources - set(self._others):
+        strangers = sources - set(self._others)
+        if strangers:
             raise RejoinRefused(f"{', '.join(sorted(strangers))} is not a peer of this node")
-        if others := sources.intersection(self._identity.conflicts(self._env.clock.now())):
+        others = sources.intersection(self._identity.conflicts(self._env.clock.now()))
+        if others:
             raise RejoinRefused(f"{', '.join(sorted(others))} belongs to another cluster; run gitquorum doctor for advice")
         if member:
             return self._plan_rest(sources, accept_loss=accept_loss)

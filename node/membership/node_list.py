@@ -70,9 +70,11 @@ class NodeListKeeper:
             # After an operator has accepted a loss of history, the stored list may be older than the list learned from peers.
             stored = decode_nodes(lists.cluster.get(NODES_KEY, b""))
             before = self._nodes.current if self._nodes.current.supersedes(stored) else stored
-            if (after := edit(before)) == stored:
+            after = edit(before)
+            if after == stored:
                 return {}
-            if len(blob := encode_nodes(replace(after, version=max(before.version, stored.version) + 1))) > LIST_BYTES_MAX:
+            blob = encode_nodes(replace(after, version=max(before.version, stored.version) + 1))
+            if len(blob) > LIST_BYTES_MAX:
                 raise NodeChangeRefused(f"the list of nodes is full: it can have {LIST_BYTES_MAX} bytes")
             return {NODES_KEY: blob}
 

@@ -35,7 +35,8 @@ async def report_missing_packs(config: Config, storage: Storage, nodes: Nodes) -
     after = ""
     while page := await storage.journal.integrity.keys(after, KEYS_PAGE):
         for repository in page:
-            if lack := await _lack(config, storage, repository):
+            lack = await _lack(config, storage, repository)
+            if lack:
                 storage.damage_signs.add((await storage.journal.load(repository, nodes.founders)).register, lack)
         after = page[-1]
 
@@ -47,7 +48,8 @@ async def _round(config: Config, storage: Storage, found: set[RepoId]) -> bool:
         for repository in page:
             if repository in found or storage.fence.unrestored(repository):
                 continue
-            if lack := await _lack(config, storage, repository):
+            lack = await _lack(config, storage, repository)
+            if lack:
                 log.error("files went during the rejoin", repository=repository, error=lack)
                 await set_aside(storage.journal, repository, lack)
                 found.add(repository)

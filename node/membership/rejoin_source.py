@@ -74,7 +74,8 @@ class RejoinSource:
             code=code_of(UNRESTORED),
         )
         with suppress(StorageError):
-            if old := (await self._epochs.records_of([repository], self._cluster.nodes.founders)).get(repository):
+            old = (await self._epochs.records_of([repository], self._cluster.nodes.founders)).get(repository)
+            if old:
                 return replace(status, old_version=old.committed.version)
         return status
 

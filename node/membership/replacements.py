@@ -47,7 +47,8 @@ class Replacements:
     def admits(self, request: JoinRequest) -> bool:
         """Whether the request has a valid invitation. The machine that has redeemed it may do so again."""
         node = NodeId(request.node_id)
-        if (invitation := self._invitations.get(node)) is None or self._clock.now() >= invitation.expires_at:
+        invitation = self._invitations.get(node)
+        if invitation is None or self._clock.now() >= invitation.expires_at:
             return False
         unspent = self._nodes.records[node].public_keys in (invitation.replaces, (request.public_key,))
         return unspent and request.signed_by(invitation.public_key)

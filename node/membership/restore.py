@@ -112,7 +112,8 @@ class Restoring:
         store = self._storage.store
         label = f"before-loss-{self._storage.journal.identity.incarnation}"
         for name in await store.cleanup.namesakes(self._repository):
-            if kept := await store.cleanup.keep_copy(name, self._register.packs, label):
+            kept = await store.cleanup.keep_copy(name, self._register.packs, label)
+            if kept:
                 log.warning("repository kept aside", repository=name, kept=kept)
 
     async def _learn_history(self, synced: int) -> None:
@@ -241,7 +242,8 @@ class Restoring:
     async def _start_over(self, reason: str) -> str:
         """Hides this node's divergent copy from clients, and fetches the repository again, even if the copy looks newer."""
         label = f"{self._env.config.me}-{self._env.clock.wall_ms()}"
-        if (synced := (await self._load()).synced) < self._register.position.version:
+        synced = (await self._load()).synced
+        if synced < self._register.position.version:
             await self._apply(synced)  # the journal may have the only copy of the last packs
         try:
             kept = await self._storage.store.cleanup.rescue(self._register, label)

@@ -156,7 +156,8 @@ class Restorer:
 
     async def _mark_all(self, repositories: Collection[RepoId]) -> None:
         """Marks the repositories as restored, except any that are currently being restored on demand."""
-        if free := [each for each in repositories if each not in self._active]:
+        free = [each for each in repositories if each not in self._active]
+        if free:
             self._active |= dict.fromkeys(free, saved := asyncio.Event())
             try:
                 await self._epochs.mark_restored(*free)
@@ -184,7 +185,8 @@ class Restorer:
             elif repository in self.left:
                 self._active[repository] = asyncio.Event()
                 try:
-                    if problem := await self._restore(repository, first_voters, verdict):
+                    problem = await self._restore(repository, first_voters, verdict)
+                    if problem:
                         self._obstacle = (repository, problem)
                     else:
                         await self._epochs.mark_restored(repository)

@@ -105,7 +105,8 @@ class Upgrade:
             raise UpgradeRefused(f"{self._env.config.me} runs version {VERSION}, which supports only levels up to {HIGHEST}")
         state = await self.survey()
         if level > state.own.prepared:
-            if obstacles := [f"{member.node}: {member.obstacle}" for member in state.members if member.obstacle]:
+            obstacles = [f"{member.node}: {member.obstacle}" for member in state.members if member.obstacle]
+            if obstacles:
                 raise UpgradeRefused("; ".join(obstacles))
             await self._advance(replace(state.own, prepared=level))
             self._reported.set()

@@ -68,7 +68,8 @@ class Vouchers:
     async def check(self, sealed: bytes) -> bytes | None:
         """Handles a voucher from an unauthenticated sender. Returns ``None`` unless this node signed the voucher."""
         me = self._env.config.me
-        if (voucher := self._open(me, sealed)) is None or voucher.node == me:
+        voucher = self._open(me, sealed)
+        if voucher is None or voucher.node == me:
             return None
         if (
             voucher.node not in self._cluster.nodes.records
@@ -97,7 +98,8 @@ class Vouchers:
         with suppress(TransportError, StorageError, TimeoutError):
             async with asyncio.timeout(self._env.config.suspect_after_s):
                 sealed = await self._show(peer, self._identity.vouchers[peer])
-            if (answer := self._open(peer, sealed)) is not None and answer.node == peer:
+            answer = self._open(peer, sealed)
+            if answer is not None and answer.node == peer:
                 await self._identity.compare(peer, answer.founders, self._env.clock.now())
                 self._cluster.peers.doubt(peer)
 

@@ -122,7 +122,8 @@ class Carrier:
             if piece.commit is None:
                 break
             pack = self._pack(no_refs, source, target, {piece.commit}, known | held)
-            _require(outcome := await self._run(no_refs, pack, source, target, SYSTEM, None, piece.commit))
+            outcome = await self._run(no_refs, pack, source, target, SYSTEM, None, piece.commit)
+            _require(outcome)
             log.info("backlog piece sent", repository=target.repository, bytes_before=piece.left_bytes)
             held.add(piece.commit)
             if outcome.position:  # this node validates the next piece against its own copy of the target
@@ -176,7 +177,8 @@ class Carrier:
         await self.write_out(source)
         own = (await self._replicas.get(target.repository)).packs
         problem = await own.stage(await own.link(packs, source.repository), (), source=source.repository)
-        if problem := problem or await self._distributor.on_peers(target, packs, lambda _: None, parent=source.repository):
+        problem = problem or await self._distributor.on_peers(target, packs, lambda _: None, parent=source.repository)
+        if problem:
             raise ReadUnavailable(problem)
         await self.change(ChangeKind.UPDATE, target, packs=packs, marked=target.marked, dropped=target.dropped)
 

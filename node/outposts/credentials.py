@@ -64,9 +64,11 @@ class Credentials:
                     return Credential(flaw=f"{admission.actor} was revoked")
                 if credential is None:
                     break
-                if ended := expired(credential, before, after, at):
+                ended = expired(credential, before, after, at)
+                if ended:
                     return Credential(actor=f"{holder}/{label}", expired=ended)
-                if (credential := successor(credential, before, after)) is None:
+                credential = successor(credential, before, after)
+                if credential is None:
                     return Credential(flaw=f"{admission.actor} was revoked")
         return Credential(actor=f"{holder}/{credential.label if credential else label}")
 
@@ -78,7 +80,8 @@ class Credentials:
             entries = await history_page(self._config, self._journal, self._peers, register, since, min(PAGE_MAX, last - since))
             since += len(entries)
             for request in (request for entry in entries for request in entry.change.requests):
-                if (update := next((each for each in request.updates if each.ref == tag), None)) is None:
+                update = next((each for each in request.updates if each.ref == tag), None)
+                if update is None:
                     continue
                 moved = _renamed(request, update) or update
                 old, new = touched_by(request)
@@ -116,7 +119,8 @@ def _present(access: AccessState, holder: str, credential: Held) -> str:
     if isinstance(credential.value, Token):
         token = access.token(credential.value.sha256)
         return token.name if token and token.holder == holder else ""
-    found = (record := access.record(holder)) and credential.within(excerpt(record, {}))
+    record = access.record(holder)
+    found = record and credential.within(excerpt(record, {}))
     return found.label if found else ""
 
 

@@ -190,7 +190,8 @@ class Ends:
         for name in conflict_refs(self.region, ref, loser) if loser != ZERO_OID else ():
             if oid_of(self.home.refs, name) == loser:
                 break
-            if not draft.refuses(update := RefUpdate(name, ZERO_OID, loser)):
+            update = RefUpdate(name, ZERO_OID, loser)
+            if not draft.refuses(update):
                 draft.apply(update)
                 return [update]
         return []

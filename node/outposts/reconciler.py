@@ -114,7 +114,8 @@ class Reconciler:
         settings = self._cluster.catalog.lists.outpost(self._name.key)
         if settings is None:
             return False
-        if (home_id := self._cluster.catalog.lists.home_id(self._name.key)) != self._home.key:  # home was recovered
+        home_id = self._cluster.catalog.lists.home_id(self._name.key)
+        if home_id != self._home.key:  # home was recovered
             self._home, self._job = RepositoryName.parse(home_id), self._env.entropy.txn_id()
             self._credentials = Credentials(
                 self._env.config,
@@ -204,7 +205,8 @@ class Reconciler:
         if found is None:
             self._receipt = Receipt()
         elif found.oid != self._receipt.oid:
-            if (receipt := (await self._receipts(home, {found.oid})).get(found.oid)) is None:
+            receipt = (await self._receipts(home, {found.oid})).get(found.oid)
+            if receipt is None:
                 raise ReadUnavailable(f"this node cannot read the receipt {found.oid} in {home.name}")
             self._receipt = receipt
         return Ends(settings.region, settings.policy, outpost, home, self._receipt)
@@ -229,7 +231,8 @@ class Reconciler:
         if self._failed >= groups.keys():
             self._failed.clear()
         for actors in sorted(groups, key=self._failed.__contains__):
-            if page := await self._verdicts.select(ends, groups[actors], self._page, Verdict.SEND, Verdict.CONFLICT):
+            page = await self._verdicts.select(ends, groups[actors], self._page, Verdict.SEND, Verdict.CONFLICT)
+            if page:
                 return page
         return []
 
@@ -290,7 +293,8 @@ class Reconciler:
         refs = await asyncio.to_thread(sorted, unequal.difference(without), key=rank)
         left = iter(refs)
         while page := await self._verdicts.select(ends, left, self._page, Verdict.FOLLOW):
-            if push := ends.follow(page, self._verdicts.contains):
+            push = ends.follow(page, self._verdicts.contains)
+            if push:
                 return push
         return None
 
@@ -299,7 +303,8 @@ class Reconciler:
         moved: set[RefName] = set()
         tries = 0
         while tries < TRIES:
-            if push := await self._to_follow(ends, moved):
+            push = await self._to_follow(ends, moved)
+            if push:
                 if not ends.claimed_by(self._job):
                     return False
                 if settings.state == "starting":

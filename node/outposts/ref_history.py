@@ -109,10 +109,12 @@ async def last_pushes(
             requests_of(config, journal, peers, home, home.position.version, home.deleted_at_version)
         ) as requests:
             async for request in requests:
-                if moved := wanted.intersection(update.ref for update in request.updates if update.old != update.new):
+                moved = wanted.intersection(update.ref for update in request.updates if update.old != update.new)
+                if moved:
                     receipt = next((update.new for update in request.updates if is_receipt(update.ref)), None)
                     found |= dict.fromkeys(moved, (request.at_ms, receipt))
-                    if not (wanted := wanted - moved):
+                    wanted = wanted - moved
+                    if not wanted:
                         break
     return found
 
@@ -140,7 +142,8 @@ async def history_page(
 ) -> tuple[HistoryEntry, ...]:
     """Returns a non-empty page of history. Queries a voter if this node skipped that page when it loaded a snapshot."""
     with suppress(HistorySkipped):
-        if entries := await journal.history(register.repository, since, limit):
+        entries = await journal.history(register.repository, since, limit)
+        if entries:
             return entries
     question = History(register.repository, since, limit, with_packs=False)
     for voter in set(register.voters.others(config.me)) - peers.silent:

@@ -82,7 +82,8 @@ class Salvage:
             for name in (*own, *conflict_refs(self._region, ref, oid)):
                 if name in self._home.refs and self._home.refs[name].oid == oid:
                     break
-                if not draft.refuses(update := RefUpdate(name, ZERO_OID, oid)):
+                update = RefUpdate(name, ZERO_OID, oid)
+                if not draft.refuses(update):
                     draft.apply(update)
                     updates.append(update)
                     break

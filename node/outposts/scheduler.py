@@ -71,7 +71,8 @@ class Scheduler:
             if key in entries and (listing := entries[key].listing) and (listing.outposts or key in self.outposts):
                 self.outposts.pop(key, None)
                 self.outposts |= {each.id: each for each in listing.outposts}
-                if outpost := self._cluster.catalog.lists.outpost(key):
+                outpost = self._cluster.catalog.lists.outpost(key)
+                if outpost:
                     self.outposts[key] = outpost
                 self._relisted.set()
 
@@ -140,7 +141,8 @@ class Scheduler:
         while self._parts.replicas.open:
             now = self._env.clock.now()
             ready = (key for key in self._due if key not in done and self._pauses.get(key, (0, 0))[0] <= now)
-            if (outpost := next((key for key in ready if key not in self._running), None)) is None:
+            outpost = next((key for key in ready if key not in self._running), None)
+            if outpost is None:
                 return
             del self._due[outpost]
             done.add(outpost)

@@ -103,7 +103,8 @@ class OutpostService:
 
         def edit(access: AccessState) -> Tags:
             by_id = access.lists.outpost(name.key) if accept_loss else None
-            if (outpost := by_id or live_listing(access.lists, name).outpost_in(region)) is None or outpost.region != region:
+            outpost = by_id or live_listing(access.lists, name).outpost_in(region)
+            if outpost is None or outpost.region != region:
                 raise RecordRefused(f"{requested_name(name)} has no outpost in {region[:40]!r}")
             if accept_loss:
                 return outposts.abandoned(access.lists, access.lists.home_id(name.key), outpost)

@@ -136,7 +136,8 @@ class Catalog:
             after = skipped[-1]
             reached = reached + len(skipped)
             await asyncio.sleep(0)
-        if ids := self.ids(after, limit):
+        ids = self.ids(after, limit)
+        if ids:
             offset += len(ids)
             self._offsets[offset] = min(ids[-1], self._offsets.get(offset, ids[-1]))  # two clients may reach the same offset
         return ids, offset
@@ -169,7 +170,8 @@ class Catalog:
         while found := self.index.page(Kind.FIRST_VOTERS, text, 1):
             text = found[0][0]
             after = ""
-            if wanted(voters := VoterSet.of(map(NodeId, text.split(",")))):
+            voters = VoterSet.of(map(NodeId, text.split(",")))
+            if wanted(voters):
                 while page := self.index.having(Kind.FIRST_VOTERS, text, after, PAGE):
                     yield voters, page
                     after = page[-1]
@@ -195,7 +197,8 @@ class Catalog:
         """Returns the voters that decide the repository's creation (N2), or ``None`` if it is unknown. Raises ``NodeError``."""
         if repository == ACCESS_REPOSITORY.key:
             return self.founders
-        if listing := await self.find(repository):
+        listing = await self.find(repository)
+        if listing:
             return listing.voters
         return None if self.complete else self.founders
 

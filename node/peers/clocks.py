@@ -96,7 +96,8 @@ class ClusterClock:
                 _, waiting = await asyncio.wait(waiting, return_when=asyncio.FIRST_COMPLETED)
             for task in waiting:
                 task.cancel()
-        if not (now := so_far()).known:
+        now = so_far()
+        if not now.known:
             raise ReadUnavailable(f"cannot check the age of data: {self._needed} clocks needed, {len(answered) + 1} answered")
         return now
 

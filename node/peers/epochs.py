@@ -66,7 +66,8 @@ class SeenEpochs:
         return self._reached.get(node, epoch).boot_id != epoch.boot_id
 
     def counts(self, node: NodeId, origin: Origin) -> bool:
-        if self.is_elsewhere(node, epoch := origin.epoch):
+        epoch = origin.epoch
+        if self.is_elsewhere(node, epoch):
             reached = self._reached[node]
             if (epoch.incarnation, epoch.boot) >= (reached.incarnation, reached.boot):
                 return False  # a late message of an earlier process is recorded, because it may prove a rollback

@@ -235,7 +235,8 @@ class Heartbeats:
         return max((each for peer in peers if peer.answers for each in peer.round_trips_s), default=0.0)
 
     def answered_since(self, node: NodeId, since: float) -> bool:
-        return (peer := self._table.get(node)) is not None and peer.answers and (peer.last_seen_at or 0.0) > since
+        peer = self._table.get(node)
+        return peer is not None and peer.answers and (peer.last_seen_at or 0.0) > since
 
     def asked_at(self, node: NodeId) -> Instant:
         """Returns when the latest heartbeat was sent to ``node``. Within ``on_pong``, this is the heartbeat just answered."""
@@ -323,7 +324,8 @@ class Heartbeats:
     def reconsider(self) -> None:
         """Pings a peer ahead of its turn in the rotation if the peer has become a neighbor or is now in trouble."""
         for node in (*self.neighbors, *self._peers.troubled):
-            if (peer := self._table.get(node)) is not None and peer.resting:
+            peer = self._table.get(node)
+            if peer is not None and peer.resting:
                 self._hurry[node].set()
 
     def check(self, node: NodeId) -> None:

@@ -57,7 +57,8 @@ class Locator:
 
     async def find(self, repository: RepoId, *, fresh: bool = False) -> Location:
         """Returns a voter's answer, linearizable if ``fresh``. Silence raises ``ReadUnavailable``, and never means absence."""
-        if found := await self.find_all((repository,), fresh=fresh):
+        found = await self.find_all((repository,), fresh=fresh)
+        if found:
             return found[repository]
         voters = self.known.get(repository)
         named = f" ({', '.join(voters.nodes)})" if voters else ""

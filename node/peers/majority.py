@@ -100,10 +100,12 @@ class Majority:
                     waiting |= asking.keys()
                 done, waiting = await self._first(waiting, hedge_at if left else self._clock.now() + ASK_TIMEOUT_S / 4)
                 for task in done:
-                    if (status := task.result()) is None:
+                    status = task.result()
+                    if status is None:
                         continue
                     if status.voters != voters.digest:
-                        if later := moved(voters, status):
+                        later = moved(voters, status)
+                        if later:
                             raise VotersChanged(later)
                         behind = voters.number > 0
                     elif not status.set_aside:
@@ -119,7 +121,8 @@ class Majority:
         """Waits until a query has ended, or until ``due_at``. Returns the queries that have ended, and the others."""
         wait_s = max(0.0, due_at - self._clock.now())
         found = await asyncio.wait(waiting, timeout=wait_s, return_when=asyncio.FIRST_COMPLETED)
-        if (now := self._clock.now()) > due_at + ASK_TIMEOUT_S / 2:
+        now = self._clock.now()
+        if now > due_at + ASK_TIMEOUT_S / 2:
             self._resumed_at = now
         return found
 

@@ -42,7 +42,8 @@ class OutpostView:
         live = self._peers.others - self._peers.heartbeats.unanswering
         pongs = filter(None, map(self._peers.pongs.get, live))
         heard = (each for pong in pongs for each in pong.outposts or () if each.outpost == outpost)
-        if found := self.own.get(outpost) or next(heard, None):
+        found = self.own.get(outpost) or next(heard, None)
+        if found:
             return None if found.reason is Reason.VOTERS_UNREACHABLE else found
         return None if {self._config.me, *live}.isdisjoint(self._catalog.wanted(outpost)) else OutpostReport(outpost)
 

@@ -227,7 +227,8 @@ class Peers:
     def missing_quorum(self, voters: Collection[NodeId], quorum: int) -> str:
         """Returns the refusal of a write for which too many of these voters are suspected, or an empty string."""
         gone = sorted(self.suspected.intersection(voters))
-        if (alive := len(voters) - len(gone)) >= quorum:
+        alive = len(voters) - len(gone)
+        if alive >= quorum:
             return ""
         named = ", ".join(map(self.describe_unreachable, gone))
         return f"quorum not reachable ({alive}/{quorum}): {named}; nothing was sent"
@@ -284,7 +285,8 @@ class Peers:
         """Report when the transport goes up or down, which changes the set of reachable voters. Runs until cancelled."""
         was_up = False
         while True:
-            if (up := self.transport.up) != was_up and not self.outbox.stopping:  # a stopping node must not blame its peers
+            up = self.transport.up
+            if up != was_up and not self.outbox.stopping:  # a stopping node must not blame its peers
                 log.info("transport changed", up=up, detail=self.transport.detail)
                 self._changed()
                 if up:
@@ -341,7 +343,8 @@ class Peers:
         asked_at = self.clock.instant() if ping else None
         with self._watched(to, quick=isinstance(message, QUICK), ping=ping):
             if isinstance(message, Query):
-                async with self.while_alive(to, timeout_s, limit_s := max(timeout_s, self._config.read_timeout_s)):
+                limit_s = max(timeout_s, self._config.read_timeout_s)
+                async with self.while_alive(to, timeout_s, limit_s):
                     reply = await self._direct.request(to, message, timeout_s=limit_s)
             else:
                 reply = await self._direct.request(to, message, timeout_s=timeout_s)
@@ -430,7 +433,8 @@ class Peers:
         self._check(to)
         self._budget.earn()
         with self._watched(to, quick=True, ping=False):
-            async with self.while_alive(to, timeout_s, limit_s := max(timeout_s, self._config.read_timeout_s)):
+            limit_s = max(timeout_s, self._config.read_timeout_s)
+            async with self.while_alive(to, timeout_s, limit_s):
                 return await self._direct.query_batch(to, queries, timeout_s=limit_s)
 
     async def download(self, to: NodeId, message: AnyDownload, *, stall_s: float) -> AsyncGenerator[bytes, None]:

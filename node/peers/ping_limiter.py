@@ -55,7 +55,8 @@ class PingLimiter:
             self._release(node)
 
     def _release(self, node: NodeId) -> None:
-        if timer := self._holders.pop(node, None):
+        timer = self._holders.pop(node, None)
+        if timer:
             timer.cancel()
             self._admit()
 

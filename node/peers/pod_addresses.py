@@ -65,7 +65,8 @@ class PodAddresses:
         return [node for node, each in pong.pods or () if node not in heard and self._set(node, each, direct=False)]
 
     def on_failure(self, node: NodeId) -> None:
-        if (hint := self._hints.get(node)) and self._clock.now() - hint.given_at >= UNANSWERED_S:
+        hint = self._hints.get(node)
+        if hint and self._clock.now() - hint.given_at >= UNANSWERED_S:
             self._set(node, (), direct=False)
 
     def of(self, nodes: Iterable[NodeId]) -> PodHints:
@@ -87,7 +88,8 @@ class PodAddresses:
 
 def own_addresses(url: str, hosts: str) -> tuple[str, ...]:
     """Returns the addresses that the text of /etc/hosts gives to the pod in ``url``, under any cluster domain."""
-    if not helm_release(host := urlsplit(url).hostname or ""):
+    host = urlsplit(url).hostname or ""
+    if not helm_release(host):
         return ()
     entries = (line.partition("#")[0].split() for line in hosts.splitlines())
     return tuple(entry[0] for entry in entries if any(name.startswith(f"{host}.") for name in entry[1:]))

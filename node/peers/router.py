@@ -190,7 +190,8 @@ class Router:
 
     def _returned(self, to: NodeId, reason: str, after_s: float) -> None:
         """Handles messages bounced by the broker because the peer has no queue."""
-        if (route := self._routes.get(to)) is not None and route.accepts_http:
+        route = self._routes.get(to)
+        if route is not None and route.accepts_http:
             self._divert(to, route)
         else:
             self._sink.undeliverable(to, reason, after_s)

@@ -48,7 +48,8 @@ class SharedQueries:
         loop = asyncio.get_running_loop()
         ends_at = loop.time() + self._timeout_s
         group = self._join(query)
-        if query in (answers := await _result(group.answers)):
+        answers = await _result(group.answers)
+        if query in answers:
             return answers[query]
         if query not in group.again:
             group.again[query] = self._spawn(self._query_alone(query, max(0.0, ends_at - loop.time())))
@@ -58,7 +59,8 @@ class SharedQueries:
         await cancel_all(self._tasks)
 
     def _join(self, query: Query) -> _Group:
-        if (group := self._group) is None or group.closed.is_set():
+        group = self._group
+        if group is None or group.closed.is_set():
             self._group = group = _Group()
             group.answers = self._spawn(self._send(group))
         group.queries.add(query)

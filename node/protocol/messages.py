@@ -65,7 +65,8 @@ def for_one_message(packs: Iterable[InlinePack]) -> tuple[InlinePack, ...]:
     chosen = []
     left = INLINE_TOTAL_BYTES_MAX
     for pack in packs:
-        if (size := len(pack.pack) + len(pack.index)) <= left:
+        size = len(pack.pack) + len(pack.index)
+        if size <= left:
             chosen.append(pack)
             left -= size
     return tuple(chosen)

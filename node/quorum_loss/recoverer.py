@@ -150,7 +150,8 @@ class RecoveryService:
             await catalog.refresh()
         except ReadUnavailable as error:
             raise ReadUnavailable(f"{ACCESS_REPOSITORY}: {error}; if its voters are permanently lost, use --all") from error
-        listing = catalog.get(repository := name.key if by_id else catalog.id_of(name.key))
+        repository = name.key if by_id else catalog.id_of(name.key)
+        listing = catalog.get(repository)
         if listing is None and by_id:
             raise RepositoryAbsent(f"no repository has the ID {repository}")
         if listing is None or (not by_id and listing.state in ("abandoned", "recovering")):
@@ -160,7 +161,8 @@ class RecoveryService:
     def _check_drained(self, stored: Stored) -> None:
         """Refuses the recovery if an unresponsive voter is not drained. That voter may just be rebooting with the last copy."""
         silent = self._cluster.peers.heartbeats.unanswering.intersection(stored.voters)
-        if active := ", ".join(sorted(node for node in silent if self._cluster.nodes.state(node) == "active")):
+        active = ", ".join(sorted(node for node in silent if self._cluster.nodes.state(node) == "active"))
+        if active:
             raise RecoveryRefused(f"no copy is reachable: start {active}, or first run 'gitquorum node drain' for each node")
 
     async def _frozen(self, actor: str, stored: Stored, listing: Listing, accept_loss: bool) -> Stored:
@@ -227,7 +229,8 @@ class RecoveryService:
         """Moves the repository to a new ID. ``made`` is the ID of a copy that an earlier recovery attempt created, if any."""
         stored = job.stored
         old_id = job.stored.id
-        if dead := self._survey.undrained(stored):
+        dead = self._survey.undrained(stored)
+        if dead:
             raise RecoveryRefused(
                 f"cannot place copies on lost nodes ({', '.join(dead)}): run 'gitquorum node drain' for each node first"
             )

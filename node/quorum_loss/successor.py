@@ -57,10 +57,12 @@ class Successors:
             return listed(access.lists, new_id, replace(hidden, state="recovering"))
 
         await self._writer.change(actor, lambda now: {} if new_id in now.lists.entries else listed(now.lists, new_id, hidden))
-        if (listing := catalog.get(new_id)) and (listing.state, listing.nodes) == ("abandoned", (me,)):
+        listing = catalog.get(new_id)
+        if listing and (listing.state, listing.nodes) == ("abandoned", (me,)):
             await self._fill(actor, source, new_id, missing)
             await self._writer.change(actor, reveal)
-        if (listing := catalog.get(new_id)) is None or listing.state != "recovering":
+        listing = catalog.get(new_id)
+        if listing is None or listing.state != "recovering":
             raise RecoveryRefused(f"the ID {new_id} is in use")
 
     async def is_replicated(self, new_id: RepoId) -> bool:
@@ -91,7 +93,8 @@ class Successors:
             return
         packs = tuple(pack for pack in old.needs(0).packs if pack.name not in new.packs)
         await (await self._replicas.get(old.repository)).write_out()
-        if problem := await replica.packs.stage(await replica.packs.link(packs, old.repository), ()):
+        problem = await replica.packs.stage(await replica.packs.link(packs, old.repository), ())
+        if problem:
             raise RecoveryRefused(f"the copy on {self._env.config.me} is incomplete: {problem}")
         while len(packs) > PACKS_PER_REQUEST_MAX:
             await submit(ChangeKind.UPDATE, packs=packs[:PACKS_PER_REQUEST_MAX])

@@ -374,7 +374,8 @@ class Applier:
             try:
                 await write_register(self._storage.journal, self._storage.store, loaded, self.disk_version)
             except ObjectsMissing as error:
-                if problem := await self._packs.stage(error.packs, ()):
+                problem = await self._packs.stage(error.packs, ())
+                if problem:
                     raise NotReady(problem) from error
                 await write_register(self._storage.journal, self._storage.store, loaded, self.disk_version)
             self.disk_register, self.disk_version = loaded, loaded.position.version

@@ -78,7 +78,8 @@ async def delegate_to_voter(
         except TransportError as error:
             problems[peer] = str(error)
             continue
-        voters = later.voters if (later := moved(voters, status)) else voters
+        later = moved(voters, status)
+        voters = later.voters if later else voters
         if peer not in voters.nodes:
             problems[peer] = "is not a voter"
             continue

@@ -347,7 +347,8 @@ class ReplicaHost:
     def _note_delay(self) -> None:
         """Tells the coordinator how long its rivals may take to be heard: a request travels there, and a proposal back."""
         delay_s = 2 * self._cluster.peers.heartbeats.slowest_round_trip_s(self.peers)
-        if (delay_s := delay_s if delay_s > DELAY_S_MIN else 0.0) != self._delay_s:
+        delay_s = delay_s if delay_s > DELAY_S_MIN else 0.0
+        if delay_s != self._delay_s:
             self._delay_s = delay_s
             self.feed(Delayed(delay_s))
 
@@ -457,7 +458,8 @@ class ReplicaHost:
 
     def packs_needed(self) -> set[str] | None:
         """Returns the packs still needed by committed, waiting or accepted changes, or ``None`` if they are unknown (K4)."""
-        if (needed := self._applier.packs_needed()) is None:
+        needed = self._applier.packs_needed()
+        if needed is None:
             return None
         accepted = self.voter.record.in_doubt
         return needed.union(self.register.packs, (pack.name for pack in (accepted.packs if accepted else ())))
@@ -558,7 +560,8 @@ class ReplicaHost:
                     message = replace(message, moved=self._departure)
                 self._messaging.reply(number, message)
             case StageObjects(change, holders, packs):
-                if staged := self._staging.stage(change, holders, packs):
+                staged = self._staging.stage(change, holders, packs)
+                if staged:
                     self._next.append(staged)
             case CatchUp(version, holders, known_committed):
                 self.catch_up(version, holders, known_committed)
@@ -574,7 +577,8 @@ class ReplicaHost:
                 self._answer(submitted, outcome)
             case DelegateToOwner():
                 self._activity.transactions.delegated_to_owner(effect.txn, self.register.position.version)
-                self._end_delegation(txn := effect.submitted.request.txn)
+                txn = effect.submitted.request.txn
+                self._end_delegation(txn)
                 self._delegations[txn] = self._tasks.spawn(self._delegate_to_owner(effect))
             case RoundsEnded():
                 self.rounds_ended = effect
@@ -605,7 +609,8 @@ class ReplicaHost:
             self._answers.answer_when_visible(txn, outcome)
 
     def _end_delegation(self, txn: TxnId) -> None:
-        if waiting := self._delegations.pop(txn, None):
+        waiting = self._delegations.pop(txn, None)
+        if waiting:
             waiting.cancel()
 
     async def _delegate(self, txn: TxnId, outcome: Outcome) -> None:

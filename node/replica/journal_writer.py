@@ -124,7 +124,8 @@ class JournalWriter:
         """Commit a verified snapshot whose objects are staged (K9)."""
         store = self._storage.store
         needs = snapshot.register.needs(self._host.register.position.version)
-        if missing := await store.missing(needs):  # a small pack may have been evicted while large ones were downloaded
+        missing = await store.missing(needs)
+        if missing:  # a small pack may have been evicted while large ones were downloaded
             await store.discard(needs)
             raise DiskRefused(f"objects are missing: {missing[0].name}")
         op = SnapshotOp(self._host.repository, snapshot.entry.change, snapshot.register)
@@ -138,7 +139,8 @@ class JournalWriter:
     async def _accept_large(self, op: Op, change: Change) -> None:
         store = self._storage.store
         try:
-            if missing := await store.missing(change):
+            missing = await store.missing(change)
+            if missing:
                 raise DiskRefused(f"objects are missing: {missing[0].name}")
         except Exception as error:
             self._not_written(op, error)
@@ -151,7 +153,8 @@ class JournalWriter:
         with ExitStack() as stack:
             stack.enter_context(files.kept(change.files))
             try:
-                if lacking := await files.lacking(change.files, durably=True):
+                lacking = await files.lacking(change.files, durably=True)
+                if lacking:
                     raise DiskRefused(f"large file {lacking[0].sha256} is missing")
             except Exception as error:
                 self._not_written(op, error)
@@ -167,7 +170,8 @@ class JournalWriter:
 
     def _written(self, op: Op, certificate: Certificate | None, began_at: float, writing: Writing) -> None:
         self.pending -= 1
-        if (error := writing.exception()) is not None:
+        error = writing.exception()
+        if error is not None:
             self._not_written(op, error)
             return
         verdict, record = writing.result()
@@ -204,7 +208,8 @@ class JournalWriter:
     def _written_later(self, position: Position, writing: Writing) -> None:
         """Set the replica aside if a failed write left it ahead of the journal (J2). A failed journal stops voting anyway."""
         self.pending -= 1
-        if problem := unwritten(writing):
+        problem = unwritten(writing)
+        if problem:
             log.error("journal refused a write", repository=self._host.repository, op="CommitOp", error=problem)
             if not (self._host.closed or self._storage.journal.failed):
                 self._host.set_aside(SetAside(Cause.NOT_APPLIED, f"version {position.version} cannot be written: {problem}"))

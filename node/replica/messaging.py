@@ -179,7 +179,8 @@ class Messaging:
         self._post(request, replace(message, staged=not missing, packs=along))
 
     def _post(self, request: int, message: TransportReply) -> None:
-        if (waiting := self._requests.pop(request, None)) is not None:
+        waiting = self._requests.pop(request, None)
+        if waiting is not None:
             self._peers.outbox.reply(waiting.sender, waiting.number, message)
             if isinstance(waiting.message, Prepare) and not isinstance(message, Promise):
                 self._report.voted(waiting.sender, waiting.message, message)

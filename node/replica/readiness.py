@@ -42,9 +42,11 @@ async def shortfall(storage: Storage, copy: Copy, version: int, lost: Lost) -> s
         return str(copy.aside or f"it does not have version {version} yet")
     register = copy.register
     await storage.journal.flush()  # the commit may still be queued (J1)
-    if (skipped := await storage.journal.skipped(register.repository)).stop > lost.versions[1]:
+    skipped = await storage.journal.skipped(register.repository)
+    if skipped.stop > lost.versions[1]:
         return f"it lacks {len(skipped):,} versions of the history"
-    if lacking := await lacking_files(storage.store, register, lost):
+    lacking = await lacking_files(storage.store, register, lost)
+    if lacking:
         return f"it lacks {len(lacking):,} of the large files"
     return ""
 

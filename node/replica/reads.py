@@ -137,7 +137,8 @@ class _Read:
             if not self._reader._peers.may_repeat():
                 wait_s = min(self._left_s, max(wait_s, BUDGET_PAUSE_S))
         due_s = self._waited_s + wait_s
-        if not (applied := await self._replica.wait_applied(version, wait_s)):
+        applied = await self._replica.wait_applied(version, wait_s)
+        if not applied:
             self._extend(self._waited_s > due_s + LATE_S)
         return applied
 

@@ -81,7 +81,8 @@ async def _aside_if_damaged(journal: Journal, repository: RepoId) -> AsyncIterat
 async def _rewrite_early_packs(config: Config, journal: Journal, store: ObjectStore, repository: RepoId) -> None:
     """Rewrite torn packs of the change in doubt. A crash can tear them, since packs may be written before the commit (F4)."""
     loaded = await journal.load(repository, config.voters)
-    if (change := loaded.record.in_doubt) is not None and loaded.register.exists:
+    change = loaded.record.in_doubt
+    if change is not None and loaded.register.exists:
         small = [(pack, inline) for pack in change.packs if (inline := await journal.inline_pack(pack)) is not None]
         await store.rewrite_torn(loaded.register.name, small)
 

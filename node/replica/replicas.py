@@ -58,7 +58,8 @@ class Replicas:
             BadRepositoryName: older releases would refuse any message or row with this name (U2).
         """
         self.check()
-        if (known := self.at_hand(repository)) is not None:
+        known = self.at_hand(repository)
+        if known is not None:
             return known
         if repository in self._loaded:
             return await self.reload(repository, "its voters are read from the list of repositories")
@@ -250,7 +251,8 @@ class Replicas:
             return loaded
         if not catalog.complete:
             self._provisional.add(repository)
-        if (voters := await catalog.first_voters(repository)) is None:
+        voters = await catalog.first_voters(repository)
+        if voters is None:
             raise RepositoryAbsent(f"{repository} does not exist")
         return replace(loaded, register=Register(repository, voters))
 

@@ -36,7 +36,8 @@ async def write_register(journal: Journal, store: ObjectStore, register: Registe
         needs = register.needs(since)
         small = [inline for pack in needs.packs if (inline := await journal.inline_pack(pack)) is not None]
         kept = {inline.sha256 for inline in small}
-        if absent := [pack for pack in await store.missing(needs) if pack.sha256 not in kept]:
+        absent = [pack for pack in await store.missing(needs) if pack.sha256 not in kept]
+        if absent:
             raise ObjectsMissing(register.packs[absent[0].name].version, absent)
         await store.write_objects(register, needs, small)
     await store.write_refs(register)

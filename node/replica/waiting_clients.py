@@ -90,7 +90,8 @@ class WaitingClients:
     def _with_base(self, submitted: TxnId, outcome: Outcome) -> Outcome:
         """Add the last attempt's ID and base to an ``unknown`` outcome, so that any node can look up the real outcome later
         (``settling.py``). The request will not be proposed again. If it was never proposed, every lookup reports "aborted"."""
-        if (last_try := self._transactions.last_try(submitted)) is None:
+        last_try = self._transactions.last_try(submitted)
+        if last_try is None:
             return outcome
         txn, version = last_try
         applied = self._applier.register

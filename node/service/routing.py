@@ -137,7 +137,8 @@ class NodeRouting:
         node has the access records. A read replica that is behind keeps its reads, as it must fetch the same data anyway."""
         replica = self._replicas.peek(repository)
         catalog = self._cluster.catalog
-        if (cause := self._degradation.cause_for(replica, waited_s)) is None:
+        cause = self._degradation.cause_for(replica, waited_s)
+        if cause is None:
             return []
         if repository == ACCESS_REPOSITORY.key:
             # The node that resolves a name chooses between home and an outpost by its own region.
@@ -231,7 +232,8 @@ class NodeRouting:
         catalog = self._cluster.catalog
         peers = self._cluster.peers
         live = peers.others - peers.silent
-        if not (readers := live.intersection(catalog.read_replicas(repository))):
+        readers = live.intersection(catalog.read_replicas(repository))
+        if not readers:
             return []
         home = min(map(self._distance, live.intersection(catalog.wanted(repository))), default=(math.inf, True))
         ranked = self._locator.ranked(repository, readers)
@@ -347,7 +349,8 @@ async def require_local(repository: RepoId, *, read: bool = False) -> None:
     request.pinned.add((repository, read))
     if request.movable and not read:
         await request.routing.wait_while_stalled()
-    if elsewhere := request.to_stand_in():
+    elsewhere = request.to_stand_in()
+    if elsewhere:
         raise elsewhere
 
 
@@ -359,7 +362,8 @@ def allow_stand_in(*, for_repository: bool = True) -> None:
     if request is None or request.stays or request.via is not None or request.failure is not None:
         return
     request.movable = True
-    if (elsewhere := request.to_stand_in()) and not (for_repository and request.routing.knows_rights):
+    elsewhere = request.to_stand_in()
+    if elsewhere and not (for_repository and request.routing.knows_rights):
         raise elsewhere
     request.movable = for_repository
 

@@ -132,7 +132,8 @@ class SlowDisk:
 
     def _faster_peers(self, at_least_s: float = SLOW_S, factor: float = SLOW_FACTOR) -> list[NodeId]:
         """Returns the live peers that write ``factor`` times as fast, fastest first, if a write takes ``at_least_s`` here."""
-        if (own_s := self.delay_s) < at_least_s or self._journal.failed:
+        own_s = self.delay_s
+        if own_s < at_least_s or self._journal.failed:
             return []
         delays_s = {peer: condition.write_delay_s for peer, condition in self._peers.conditions.items()}
         return sorted((peer for peer in delays_s if own_s >= factor * delays_s[peer]), key=delays_s.__getitem__)

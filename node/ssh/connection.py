@@ -150,7 +150,8 @@ class Server(asyncssh.SSHServer):
         verify = key.verify
 
         def noting(data: bytes, sig: bytes) -> bool:
-            if good := verify(data, sig):
+            good = verify(data, sig)
+            if good:
                 self._proved = fingerprint
             return good
 

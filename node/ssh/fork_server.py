@@ -85,7 +85,8 @@ class ForkServer:
                     async with asyncio.timeout(STARTED_S):
                         await process.wait()
                 self.problem = "the SSH process does not start: see this node's log" if (process.returncode or 0) > 0 else ""
-                if code := await process.wait():
+                code = await process.wait()
+                if code:
                     log.error("ssh process ended", reason=f"exit code {code}")
             finally:
                 if process.returncode is None:  # the node is stopping

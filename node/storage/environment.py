@@ -27,7 +27,8 @@ class Requirement(NamedTuple):
 
 def check_environment() -> None:
     """Raises ``UnsupportedEnvironment``, which names every requirement that is not met."""
-    if unmet := [f"{each.found} ({each.fix})" for each in requirements() if each.fix]:
+    unmet = [f"{each.found} ({each.fix})" for each in requirements() if each.fix]
+    if unmet:
         raise UnsupportedEnvironment(f"{'; '.join(unmet)}; no data was changed")
 
 

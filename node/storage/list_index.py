@@ -159,9 +159,11 @@ class SqliteIndexFile:
                 known = {
                     term for (term,) in db.execute(f"SELECT term FROM terms WHERE term IN ({_placeholders(part, '?')})", part)
                 }
-                if added := [term for term in part if changes[term] and term not in known]:
+                added = [term for term in part if changes[term] and term not in known]
+                if added:
                     db.execute(f"INSERT INTO terms VALUES {_placeholders(added, '(?)')}", added)
-                if removed := [term for term in known if not changes[term]]:
+                removed = [term for term in known if not changes[term]]
+                if removed:
                     db.execute(f"DELETE FROM terms WHERE term IN ({_placeholders(removed, '?')})", removed)
                 difference += _terms_sum(added) - _terms_sum(removed)
             rows = ((oid, content, _blob_sum(oid, content)) for oid, content in blobs.items())

@@ -41,7 +41,8 @@ def request_reset(data_dir: Path, *, may_found: bool, wanted_id: str = "") -> Pa
 
 def reset_if_requested(data_dir: Path, private_key: Path) -> Path | None:
     """Performs a requested reset, and returns the folder with the former data. Raises ``StorageError`` or ``OSError``."""
-    if (request := _read(data_dir)) is None:
+    request = _read(data_dir)
+    if request is None:
         return None
     lock = DataDirectoryLock.acquire(data_dir)
     former = data_dir / FORMER / request.folder

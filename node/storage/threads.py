@@ -88,7 +88,8 @@ def _resolve(job: Job[T], done: Future[T]) -> None:
 
 
 def _log_failure(done: Future[object]) -> None:
-    if isinstance(error := done.exception(), DiskRefused):
+    error = done.exception()
+    if isinstance(error, DiskRefused):
         log.debug("work in the background refused", error=str(error))
     elif error is not None:
         log.error("work in the background failed", exc_info=error)

@@ -34,12 +34,14 @@ def _room(data_dir: Path) -> Iterator[Reading]:
 
 
 def _backup(node_folder: Path) -> Iterator[Reading]:
-    if (age_s := backup_age_s(node_folder)) is not None:
+    age_s = backup_age_s(node_folder)
+    if age_s is not None:
         yield Reading("backup_age_seconds", age_s)
 
 
 def _disks() -> Iterator[Reading]:
-    if disks := psutil.disk_io_counters():
+    disks = psutil.disk_io_counters()
+    if disks:
         yield Reading("machine_disk_bytes_total", disks.read_bytes, ("read",))
         yield Reading("machine_disk_bytes_total", disks.write_bytes, ("write",))
         yield Reading("machine_disk_operations_total", disks.read_count, ("read",))
@@ -47,6 +49,7 @@ def _disks() -> Iterator[Reading]:
 
 
 def _network() -> Iterator[Reading]:
-    if network := psutil.net_io_counters():
+    network = psutil.net_io_counters()
+    if network:
         yield Reading("machine_network_bytes_total", network.bytes_recv, ("in",))
         yield Reading("machine_network_bytes_total", network.bytes_sent, ("out",))

@@ -56,7 +56,8 @@ class MetricsPort:
         task.add_done_callback(self._end)
 
     def _end(self, task: asyncio.Task[None]) -> None:
-        if (writer := self._served.pop(task, None)) is not None:
+        writer = self._served.pop(task, None)
+        if writer is not None:
             writer.transport.abort()
         if not task.done():
             task.cancel()

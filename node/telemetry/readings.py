@@ -98,7 +98,8 @@ def of_data(config: Config, counts: Report, data: DataStatus) -> Iterator[Readin
 
 
 def of_sizes(config: Config, usage: Usage) -> Iterator[Reading]:
-    if (sizes := usage.sizes()) is not None:
+    sizes = usage.sizes()
+    if sizes is not None:
         yield Reading("repositories", sizes.repositories)
         yield Reading("repositories_bytes", sizes.bytes)
         if config.metrics_names:  # labels include user-chosen names only if configured (W3)

@@ -49,7 +49,8 @@ def decode(raw: bytes, charset: str = "") -> str:
 
 def charset_of(raw: bytes) -> str:
     """Detects the encoding, and returns the name that browsers use for it."""
-    if wide := wide_charset(raw):
+    wide = wide_charset(raw)
+    if wide:
         return wide
     if raw.isascii() and b"\x1b$" in raw:
         with suppress(UnicodeDecodeError):

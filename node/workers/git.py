@@ -100,9 +100,11 @@ class ObjectReader:
         return [self._next() for _ in names]
 
     def _next(self) -> bytes | None:
-        if not (head := self._answers.readline()):
+        head = self._answers.readline()
+        if not head:
             raise EOFError
-        if not (size := head.split()[-1]).isdigit():
+        size = head.split()[-1]
+        if not size.isdigit():
             return None
         if int(size) > OUTPUT_BYTES_MAX:
             raise TooMuch
@@ -230,7 +232,8 @@ class Git:
 
     def with_authors(self, commits: list[Commit]) -> list[Commit]:
         """Reads the commit objects to fill in the authors and times that git could not parse."""
-        if not (oids := [commit.oid for commit in commits if commit.author in _UNPARSED_AUTHORS or not commit.committed_at]):
+        oids = [commit.oid for commit in commits if commit.author in _UNPARSED_AUTHORS or not commit.committed_at]
+        if not oids:
             return commits
         with self.reader() as reader:
             parsed = {oid: _identity_fields(reader.contents(oid)[0] or b"") for oid in oids}
@@ -306,7 +309,8 @@ def _read(
     git.stdin.close()
     output = bytearray()
     while (left_s := ends_at - time.monotonic()) > 0 and select.select([git.stdout], [], [], left_s)[0]:
-        if not (piece := git.stdout.read(READ_BYTES)):
+        piece = git.stdout.read(READ_BYTES)
+        if not piece:
             return bytes(output), True
         output += piece
         if len(output) > bytes_max or enough(piece):

@@ -67,7 +67,8 @@ class Workers:
 
         The caller must have checked the access rights. Raises ``Busy``.
         """
-        if (result := self._cached(job)) is not None:
+        result = self._cached(job)
+        if result is not None:
             return result
         spent = spent or Spent()
         now = asyncio.get_running_loop().time
@@ -148,7 +149,8 @@ class Workers:
 
     def _end(self, process: Process) -> None:
         """Kills a worker together with its git processes."""
-        if (timer := self._idle.pop(process, None)) is not None:
+        timer = self._idle.pop(process, None)
+        if timer is not None:
             timer.cancel()
         if process.returncode is None:
             with suppress(ProcessLookupError):

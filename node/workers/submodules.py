@@ -64,7 +64,8 @@ def repository_here(url: str, parent: str, own_urls: Sequence[str]) -> str:
     The repository is not looked up, so the result reveals nothing about private repositories.
     """
     paths = [posixpath.normpath(f"{parent}/{url}")] if url.startswith(("./", "../")) else []
-    if address := _parse(url):
+    address = _parse(url)
+    if address:
         for own in filter(None, map(_parse, own_urls)):
             prefix = f"{own.path}/".lstrip("/")
             if own.server == address.server and address.path.startswith(prefix):
@@ -80,7 +81,8 @@ def page_elsewhere(url: str) -> str:
 
     On public hosts, a repository's web page has the same path as its SSH and ``git://`` URLs.
     """
-    if not (address := _parse(url)):
+    address = _parse(url)
+    if not address:
         return ""
     if address.scheme.startswith("http"):
         return f"{address.scheme}://{address.host}{f':{address.port}' if address.port else ''}/{address.path}"

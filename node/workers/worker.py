@@ -44,7 +44,8 @@ def main() -> None:
     while True:
         answers.write(framed(result))  # the first, empty result tells the pool that this worker is ready
         answers.flush()
-        if not (head := jobs.read(HEAD_BYTES)):
+        head = jobs.read(HEAD_BYTES)
+        if not head:
             return
         result = run(msgspec.msgpack.decode(jobs.read(int.from_bytes(head)), type=PageJob | Call | Search))
 

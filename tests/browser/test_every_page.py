@@ -137,7 +137,8 @@ def examine(page: Page, views: Sequence[tuple[int, str, object]] = TWO_VIEWS) ->
         page.emulate_media(color_scheme=scheme)
         found += [f"{width} px, {scheme}: {each}" for each in page.evaluate(AXE, options)]
         found += [f"{width} px: {each}" for each in page.evaluate(SQUEEZED)]
-        if sideways := page.evaluate(SIDEWAYS):
+        sideways = page.evaluate(SIDEWAYS)
+        if sideways:
             found.append(f"{width} px: the page scrolls sideways by {sideways} px")
     assert not found, "\n".join(found)
 

@@ -93,7 +93,8 @@ def test_shortcuts_can_be_disabled_in_the_help_dialog(page: Page) -> None:
 
 def test_the_branch_menu_works_by_keyboard(page: Page) -> None:
     page.goto(FILE)
-    tab_to(page, menu := page.locator(".menu summary"))
+    menu = page.locator(".menu summary")
+    tab_to(page, menu)
     for key in ("Enter", "Tab", "Escape"):
         page.keyboard.press(key)
     expect(page.locator(".menu ul")).to_be_hidden()
@@ -137,7 +138,8 @@ def test_signing_in_without_javascript_returns_to_the_requested_page(browser: Br
 
 def test_cluster_page_refreshes_itself_unless_an_element_is_focused(page: Page, scene: Scene) -> None:
     page.goto("/-/cluster")
-    tab_to(page, link := page.locator("#now a").first)
+    link = page.locator("#now a").first
+    tab_to(page, link)
     scene.cluster.create("ada/later")
     for _ in range(2):  # the second request is sent only after the first response was handled
         page.wait_for_event("requestfinished")

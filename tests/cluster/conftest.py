@@ -60,7 +60,8 @@ class _AfterGroups:
     @classmethod
     @contextmanager
     def calling(cls, config: pytest.Config, close: Callable[[], None]) -> Iterator[None]:
-        config.pluginmanager.register(plugin := cls(close))
+        plugin = cls(close)
+        config.pluginmanager.register(plugin)
         try:
             yield
         finally:

@@ -117,7 +117,8 @@ class Installation(Cluster):
         return found
 
     def records(self, node):
-        found = (page := self.read(node, "/access?limit=1000"))["records"]
+        page = self.read(node, "/access?limit=1000")
+        found = page["records"]
         while page["next"]:
             found |= (page := self.read(node, f"/access?limit=1000&cursor={page['next']}"))["records"]
         return found

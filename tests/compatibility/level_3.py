@@ -128,7 +128,8 @@ def _releases(cluster, name):
 
 def _small(cluster, name, object_format):
     """Creates a repository with one status and one release, under a former name."""
-    cluster.cli("repo", "create", former := f"{name}-former", "--object-format", object_format)
+    former = f"{name}-former"
+    cluster.cli("repo", "create", former, "--object-format", object_format)
     git("init", f"--object-format={object_format}", folder := name.partition("/")[2], cwd=cluster.folder)
     work = Work(cluster.folder / folder)
     work.commit()

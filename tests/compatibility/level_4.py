@@ -75,7 +75,8 @@ def _parts(cluster):
 
 def _imported(cluster):
     """Imports a repository with its releases from a mock of GitHub."""
-    (sources := cluster.folder / "sources").mkdir()
+    sources = cluster.folder / "sources"
+    sources.mkdir()
     with answering(Server()) as host:
         source = Migration(host, None, None, sources, "github")
         source.add("imported", topics=["moved"]).git("tag", "v1")

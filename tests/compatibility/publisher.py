@@ -60,7 +60,8 @@ class Publisher:
         return tag
 
     def add_asset(self, word):
-        if tag := self._choose(self.releases):
+        tag = self._choose(self.releases)
+        if tag:
             content = random.randbytes(2000)
             asset = self._request(tag, "POST", f"/releases/{self.releases[tag]['id']}/assets?name={word}", content)
             assert (asset["name"], asset["digest"]) == (word, metadata.digest(content)), asset
@@ -69,20 +70,23 @@ class Publisher:
         return tag
 
     def edit_release(self, word):
-        if tag := self._choose(self.releases):
+        tag = self._choose(self.releases)
+        if tag:
             old = self.releases[tag]
             self.releases[tag] = new = self._request(tag, "PATCH", f"/releases/{old['id']}", {"name": word, "draft": False})
             assert all(new[field] == old[field] for field in ("id", "tag_name", "body", "created_at", "author")), (old, new)
         return tag
 
     def delete_asset(self, word):
-        if tag := self._choose(tag for tag, assets in self.assets.items() if assets):
+        tag = self._choose(tag for tag, assets in self.assets.items() if assets)
+        if tag:
             self._request(tag, "DELETE", f"/releases/assets/{(asset := random.choice(list(self.assets[tag])))}")
             del self.assets[tag][asset]
         return tag
 
     def delete_release(self, word):
-        if tag := self._choose(self.releases):
+        tag = self._choose(self.releases)
+        if tag:
             self._request(tag, "DELETE", f"/releases/{self.releases[tag]['id']}")
             del self.releases[tag], self.assets[tag]
         return tag

@@ -312,7 +312,8 @@ def check_records(cluster, node):
 
 def check_owners(cluster, node):
     """Checks that the rights in parts, the internal repository and the owner's rule apply."""
-    if not (tokens := cluster.expected.get("tokens_in_parts")):
+    tokens = cluster.expected.get("tokens_in_parts")
+    if not tokens:
         return
     readers = {"works/site": {"member", "grantee"}, "erika/handbook": {*tokens}}
     for name, allowed in readers.items():

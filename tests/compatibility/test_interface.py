@@ -78,7 +78,8 @@ def test_requests_commands_and_webhooks_behave_as_in_earlier_releases(release):
 @pytest.mark.cluster
 @pytest.mark.xdist_group("webhook port")
 def test_the_command_works_with_nodes_of_the_latest_release(tmp_path):
-    if reason := checkout.why_unavailable(LATEST):
+    reason = checkout.why_unavailable(LATEST)
+    if reason:
         pytest.skip(reason)
     assert_unchanged(LATEST, str(checkout.extract(LATEST, tmp_path / "release") / ".venv/bin/python"))
 

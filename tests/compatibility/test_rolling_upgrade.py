@@ -9,7 +9,8 @@ from tests.longruns.rolling_upgrade import SHORT, upgrade_from
 
 @pytest.mark.cluster
 def test_a_cluster_is_upgraded_downgraded_and_finalized_under_load_without_losing_a_write(tmp_path):
-    if reason := checkout.why_unavailable(LATEST):
+    reason = checkout.why_unavailable(LATEST)
+    if reason:
         pytest.skip(reason)
     results = list(upgrade_from(checkout.extract(LATEST, tmp_path / "release"), tmp_path, SHORT))
     assert [each["stage"] for each in results] == ["before", *SHORT.stages]

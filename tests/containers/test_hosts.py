@@ -231,7 +231,8 @@ class Load:
         for _ in range(PUSHES_MAX):
             if self._stop.wait(PAUSE_S):
                 return
-            if (pushed := push(self._hosts, name, ok=False)).code == 0:
+            pushed = push(self._hosts, name, ok=False)
+            if pushed.code == 0:
                 self._acknowledged.append((name, pushed))
             elif name != self._disturbed:
                 self._unexcused.append(f"through {name}, while {self._disturbed} was disturbed: {pushed.err}")

@@ -222,7 +222,8 @@ class Scene:
         audited = self.cli("audit", "--json", "--node", self.serving[-1].id).out
         assert not [tip for client in self.clients for tip in client.acknowledged if tip not in audited]
         self.cli("verify")
-        self.cli("backup", backups := self.folder / "backups")
+        backups = self.folder / "backups"
+        self.cli("backup", backups)
         self.cli("backup", "verify", backups)
         self.check_clones(self.serving[-1], tips)
         self.cli(
@@ -240,7 +241,8 @@ class Scene:
         for name in self.repositories:
             self.git("clone", "--mirror", "-c", header, f"{node.url}/{name}.git", mirror := self.folder / "mirror.git")
             self.git("fsck", "--strict", cwd=mirror)
-            if refs := refs_of(self.git("show-ref", cwd=mirror, ok=False).out):
+            refs = refs_of(self.git("show-ref", cwd=mirror, ok=False).out)
+            if refs:
                 self.git("lfs", "fetch", "--all", cwd=mirror)
                 assert any(path.is_file() for path in (mirror / "lfs/objects").rglob("*"))
             found |= {(name, *ref) for ref in refs.items()}

@@ -130,7 +130,8 @@ class Tally:
         if asked := re.match(rf"/-/push/(.+)\?repo={OWN}&", path):
             got = got.without(asked[1])
         self.answers, self.size_bytes = self.answers + 1, self.size_bytes + len(got.body)
-        if found := addresses.find("GET", unquote(path.partition("?")[0])):
+        found = addresses.find("GET", unquote(path.partition("?")[0]))
+        if found:
             self.asked.add(found[0])
         text = f"{got.headers}{got.body.decode(errors='replace')}".lower()
         if self.mark in text or not {*self.committed, *self.refused}.isdisjoint(re.findall(r"\d{8}-[\w.]+", text)):

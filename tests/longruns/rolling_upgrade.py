@@ -110,7 +110,8 @@ class Load:
     def _publish(self, publisher):
         while self._pause():
             pushed = (each for name, each in reversed(self.pushes) if name == publisher.name and each.fate is Fate.ACKNOWLEDGED)
-            if newest := next(pushed, None):
+            newest = next(pushed, None)
+            if newest:
                 publisher.write(self.up, newest.new)
 
     def _push(self, number):
@@ -361,7 +362,8 @@ def upgrade_from(release, folder, plan):
         with Load(cluster, plan, publishers).running() as load:
             yield from RollingUpgrade(cluster, load, old, plan).run()
         gitquorum(NEW, home, "verify")
-        assert not (errors := logged_errors(cluster)), f"unexpected errors in the logs: {dict(errors)}"
+        errors = logged_errors(cluster)
+        assert not errors, f"unexpected errors in the logs: {dict(errors)}"
 
 
 def main():

@@ -37,7 +37,8 @@ def mail_server() -> Iterator[tuple[str, list[str]]]:
             self.wfile.write(b"220 hello\r\n")
             in_text = False
             for raw in self.rfile:
-                heard.append(line := raw.decode().rstrip("\r\n"))
+                line = raw.decode().rstrip("\r\n")
+                heard.append(line)
                 if not in_text or line == ".":
                     self.wfile.write(f"{answers.get(line[:4], '250 ok')}\r\n".encode())
                     in_text = line == "DATA"

@@ -172,7 +172,8 @@ def opensearch() -> Iterator[int]:
     user = "nobody" if os.geteuid() == 0 else None
     port, transport = free_ports(2)
     with tempfile.TemporaryDirectory(prefix="opensearch-") as name:
-        (folder := Path(name)).chmod(0o755)
+        folder = Path(name)
+        folder.chmod(0o755)
         install = ["micromamba", "create", "--quiet", "--yes", "--channel", "conda-forge", "--prefix", f"{folder}/conda"]
         run([*install, "opensearch"], os.environ, folder, INSTALL_S)
         home = folder / "conda/libexec/opensearch"

@@ -51,7 +51,8 @@ ELSEWHERE = {
 
 @pytest.fixture
 def cluster(tmp_path: Path) -> Iterator[Cluster]:
-    if (source := sources().own) is None:
+    source = sources().own
+    if source is None:
         pytest.skip(sources().missing())
     with closing(Cluster(tmp_path / "cluster", "rabbitmq", source, settings=PATIENT)) as started:
         started.up()

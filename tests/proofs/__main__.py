@@ -43,11 +43,13 @@ def main():
         run_all(due, results, options.cores, _say)
     except KeyboardInterrupt:
         _say("interrupted; to resume, run: make proofs")
-    if absent := [name for name, proof in PROOFS.items() if not results.run_of(proof)]:
+    absent = [name for name, proof in PROOFS.items() if not results.run_of(proof)]
+    if absent:
         _say(f"{PAGE.name} is unchanged, because these proofs have not run: {' '.join(absent)}")
         return 1
     changed_at = max(path.stat().st_mtime for package in checkout.PACKAGES for path in (ROOT / package).rglob("*.py"))
-    if older := [name for name, proof in PROOFS.items() if results.began_at(proof) < changed_at]:
+    older = [name for name, proof in PROOFS.items() if results.began_at(proof) < changed_at]
+    if older:
         _say(f"the source has changed since these proofs began; repeat those that it can affect: {' '.join(older)}")
     unproven = []
     PAGE.write_text(filled(PAGE, {name: table(proofs, results, unproven) for name, proofs in TABLES.items()}))
@@ -62,7 +64,8 @@ def _options():
     parser.add_argument("--restart", action="store_true", help="forget all earlier results")
     parser.add_argument("--cores", type=float, default=os.cpu_count(), help="how many cores to keep busy (%(default)s)")
     options = parser.parse_args()
-    if unknown := [name for name in options.names if name not in PROOFS]:
+    unknown = [name for name in options.names if name not in PROOFS]
+    if unknown:
         parser.error(f"there is no proof named {unknown[0]}; --list shows the names")
     options.names = list(dict.fromkeys(options.names))
     return options

@@ -34,6 +34,7 @@ class Proof:
 
 
 def _figure(pattern, output):
-    if not (found := list(re.finditer(pattern, output, re.MULTILINE))):
+    found = list(re.finditer(pattern, output, re.MULTILINE))
+    if not found:
         raise LookupError(f"the output has nothing like {pattern}")
     return sum(int(each[1].replace(",", "")) if each.groups() else 1 for each in found)

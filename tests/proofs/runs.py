@@ -41,7 +41,8 @@ class Results:
             return run if run.command == proof.command else None
 
     def has_passed(self, proof):
-        return (run := self.run_of(proof)) is not None and run.code == 0
+        run = self.run_of(proof)
+        return run is not None and run.code == 0
 
     def began_at(self, proof):
         return self._record(proof).stat().st_mtime - self.run_of(proof).seconds
@@ -63,14 +64,16 @@ def run_all(proofs, results, cores, say):
     try:
         while waiting or running:
             room = cores - sum(each.proof.cores for each in running)
-            if proof := next((each for each in waiting if each.cores <= room or not running), None):
+            proof = next((each for each in waiting if each.cores <= room or not running), None)
+            if proof:
                 waiting.remove(proof)
                 running.append(_Process(proof, results))
                 say(f"{proof.name}: started, for about {proof.minutes:g} min")
                 continue
             time.sleep(0.1)
             for each in list(running):
-                if run := each.poll():
+                run = each.poll()
+                if run:
                     running.remove(each)
                     results.save(each.proof, run)
                     outcome = f"FAILED, see {results.log(each.proof)}," if run.code else "passed"
@@ -100,7 +103,8 @@ class _Process:
     def poll(self):
         """Returns the run once it has ended. A proof fails if it takes ten minutes more than thrice its usual time."""
         seconds = time.monotonic() - self._began_at
-        if (code := self._process.poll()) is None and seconds > 60 * (3 * self.proof.minutes + 10):
+        code = self._process.poll()
+        if code is None and seconds > 60 * (3 * self.proof.minutes + 10):
             self.stop()
             code = self._process.returncode or 1
         return None if code is None else Run(self.proof.command, code, round(seconds, 1))

@@ -33,7 +33,8 @@ class Moves:
     def hand_over(self) -> None:
         rng = self._rng
         sim = self._sim
-        if (node := self._voter()) is None:
+        node = self._voter()
+        if node is None:
             return
         old = node.register.voters
         others = [name for name in sim.nodes if name not in old.nodes]
@@ -61,7 +62,8 @@ class Moves:
                 sim.after(delay_s * rng.random(), self._leave, sim.nodes[name])
 
     def label(self) -> None:
-        if (node := self._voter()) is not None:
+        node = self._voter()
+        if node is not None:
             node.submit(self._begin(node), ChangeKind.LABEL, (), label=Label(self._rng.randint(1, 5)))
             self._faults[Fault.HANDOVER_PUSH](self._rng.choice(node.register.voters.nodes))
 

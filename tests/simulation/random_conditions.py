@@ -299,7 +299,8 @@ class RandomConditions(Conditions):
         """Returns a random, sometimes long, download delay. May also schedule a crash or failed fsync for an upcoming write."""
         if self.calm:
             return self.direct_delay()
-        if (draw := self.rng.random()) < 0.15:
+        draw = self.rng.random()
+        if draw < 0.15:
             self.cut_power_soon(node)
         elif draw < 0.25:
             self._aims[node] = ((Written, None), 1)

@@ -126,7 +126,8 @@ class Schedule:
     def _run(self) -> Counter[str]:
         self._plan()
         if self.profile.slow_s and self.seed % 2:  # a recent heartbeat was slow, so this node waits longer for its rivals
-            self._strained.add(name := self._crowd_rng.choice(self._names))
+            name = self._crowd_rng.choice(self._names)
+            self._strained.add(name)
             self.sim.nodes[name].feed(Delayed(self._crowd_rng.choice((0.3, 1.0, 2.0))))
         self.sim.run(self.profile.faults_s)
         rng = self._rng
@@ -188,11 +189,13 @@ class Schedule:
             if rng.random() < 0.5:
                 self._at(self._take_snapshot)
             self._at(self._lose_disk)
-        if trouble := rng.choice(profile.broker):
+        trouble = rng.choice(profile.broker)
+        if trouble:
             conditions.brokered = True
             for _ in range(trouble):
                 self._at(rng.choice((self._restart_broker, self._purge, self._stall, self._redeliver)))
-        if intrusions := rng.choice(profile.intruders):
+        intrusions = rng.choice(profile.intruders)
+        if intrusions:
             conditions.recording = self.sim.forgers = True
             for _ in range(intrusions * 4):
                 self.sim.after(rng.uniform(0, profile.faults_s + 3.0), conditions.intrude, self.sim)
@@ -225,7 +228,8 @@ class Schedule:
                 self.sim.after(at_s + 0.1 * rng.random(), self._push, name)
 
     def _announce(self, name: NodeId) -> None:
-        if (node := self.sim.nodes[name]).awake:
+        node = self.sim.nodes[name]
+        if node.awake:
             coordinator = node.coordinator
             before = coordinator.last_round
             node.feed(Announced())
@@ -246,9 +250,11 @@ class Schedule:
             self.sim.after(begins_s + lasts_s * rng.random(), self._withdraw)
 
     def _withdraw(self) -> None:
-        if waiting := [txn for txn in self._submitted if txn not in self.sim.invariants.outcomes]:
+        waiting = [txn for txn in self._submitted if txn not in self.sim.invariants.outcomes]
+        if waiting:
             txn = self._crowd_rng.choice(waiting)
-            if (node := self.sim.nodes[self._submitted[txn][0]]).awake:
+            node = self.sim.nodes[self._submitted[txn][0]]
+            if node.awake:
                 self.sim.refusals.exempt.add(txn)
                 node.feed(Withdrawn(txn))
 
@@ -435,7 +441,8 @@ class Schedule:
         node = self.sim.nodes[self._any()]
         others = [name for name in self._names if name != node.name]
         if node.open and others:
-            node.suspect(suspected := frozenset(self._rng.sample(others, self._rng.randint(0, len(others)))))
+            suspected = frozenset(self._rng.sample(others, self._rng.randint(0, len(others))))
+            node.suspect(suspected)
             self.conditions.fired[Fault.SUSPICION] += len(suspected)
             lasts_s = self._rng.uniform(0.1, 2.0)
             self.sim.refusals.silent(node.name, *suspected, lasts_s=lasts_s)
@@ -497,7 +504,8 @@ class Schedule:
         reference = self.sim.invariants.reference
         if node.awake:
             unreached = reference.objects(node.register.packs) - reference.reached(node.register.refs)
-            if words := [word for word in ("main", "topic", *self._submitted) if pack(word).name in unreached]:
+            words = [word for word in ("main", "topic", *self._submitted) if pack(word).name in unreached]
+            if words:
                 txn = self._begin(node)
                 self.sim.occasions[Occasion.REVIVED] += 1
                 node.revive(txn, self._rng.choice(words))
@@ -544,11 +552,13 @@ class Schedule:
         max_age_s = rng.choice((0.3, 1.0, 3.0))
         for number in range(12):
             sim.after(0.15 * (number + rng.random()), self._read_bounded, name, max_age_s)
-        if trouble := rng.choice((None, self._wall, self._sleep)):
+        trouble = rng.choice((None, self._wall, self._sleep))
+        if trouble:
             sim.after(rng.uniform(0.2, 1.0), trouble, name)
 
     def _read_bounded(self, name: NodeId, max_age_s: float) -> None:
-        if (node := self.sim.nodes[name]).awake:
+        node = self.sim.nodes[name]
+        if node.awake:
             node.bounded.read(max_age_s, 4.0)
 
     def _sleep(self, name: NodeId) -> None:

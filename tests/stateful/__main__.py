@@ -87,7 +87,8 @@ def _test(reports, options):
         _print(f"{subject}: {report.scenarios} scenarios in {report.spent_s:.0f} s")
         _print(*(f"{report.counts[name]:7,} {name}" for name in sorted({*report.counts, *report.missing})))
     _print(f"seed {options.seed}: no finding in {time.perf_counter() - began_at:.0f} s ({sum(os.times()[:4]):.0f} s of CPU)")
-    if missing := [name for report in reports.values() if not report.quick for name in report.missing]:
+    missing = [name for report in reports.values() if not report.quick for name in report.missing]
+    if missing:
         _print(f"FAILED, because these never took effect: {', '.join(missing)}")
     return bool(missing)
 

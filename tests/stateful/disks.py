@@ -109,7 +109,8 @@ class _GitLoop(SerialLoop):
         def select(timeout):
             if timeout == 0 or len(selector.get_map()) == 1:  # the loop's own socket is always registered
                 return jump(timeout)
-            if ready := super(type(selector), selector).select(GIT_S):
+            ready = super(type(selector), selector).select(GIT_S)
+            if ready:
                 return ready
             raise RuntimeError("a git process hangs")
 

@@ -62,7 +62,8 @@ class Machine(RuleBasedStateMachine):
             return
         if self._scenario is None:
             self._stack.enter_context(seeded_randomness(step.seed))
-            self._scenario = self._report.subject(cluster := self._stack.enter_context(new_cluster()), self._report.counts)
+            cluster = self._stack.enter_context(new_cluster())
+            self._scenario = self._report.subject(cluster, self._report.counts)
             self._report.steps = []
             self._report.trace = cluster.trace
         self._report.steps.append(step)
@@ -88,7 +89,8 @@ def explore(seed, report, *, shrink=False):
     first, overdue = (sorted(missing), ()) if begins_with_missing else ((), missing if report.steps else ())
     length = max(subject.length, len(first))
     if first and report.steps:  # a short scenario makes up for what is missing
-        length = len(first := first * RETRIES)
+        first = first * RETRIES
+        length = len(first)
     weights = {name: each.weight + BONUS * (name in overdue) for name, each in sorted(subject.rules.items())}
     settings = hypothesis.settings(
         max_examples=2,

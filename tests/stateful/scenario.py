@@ -83,7 +83,8 @@ class Scenario:
         return self.rng.random() < probability
 
     def pick(self, choices):
-        if not (choices := list(choices)):
+        choices = list(choices)
+        if not choices:
             raise NoEffect
         return self.rng.choice(choices)
 
@@ -97,7 +98,8 @@ class Scenario:
         """Sends a request. If it is refused as temporary, repeats it later through a node whose clock is right."""
         cluster = self.cluster
         node = self.entry_node if self.entry_node in cluster.serving else self.rng.choice(cluster.serving)
-        if (answer := cluster.call(node, method, path, body, headers)).status in UNAVAILABLE:
+        answer = cluster.call(node, method, path, body, headers)
+        if answer.status in UNAVAILABLE:
             self.counts["(temporary refusals)"] += 1
             time.sleep(RETRY_S)
             answer = cluster.call(self.rng.choice(cluster.reliable), method, path, body, headers)
@@ -109,7 +111,8 @@ class Scenario:
         return answer
 
     def must(self, method, path, body=None, headers=None):
-        require((answer := self.send(method, path, body, headers)).ok, f"{method} {path} was refused: {answer}")
+        answer = self.send(method, path, body, headers)
+        require(answer.ok, f"{method} {path} was refused: {answer}")
         return answer
 
     def read(self, path):

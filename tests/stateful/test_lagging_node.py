@@ -404,7 +404,8 @@ def test_a_node_that_has_missed_a_change_does_not_answer_a_write_from_its_copy(w
             write = each(Client(cluster, CURRENT, name), Client(cluster, LAGGING, name), link.cut)
             time.sleep(SLOW_S)
             assert link.missed, f"{name}: the node has missed nothing: {cluster.trace[-3:]}"
-            if answer := wrong_answer(write, link):
+            answer = wrong_answer(write, link)
+            if answer:
                 wrong.append(f"{name}: {answer}")
             link.restore()
         cluster.check_logs()

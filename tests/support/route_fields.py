@@ -38,7 +38,8 @@ def _building_on_first_use(route_class: type) -> AbstractContextManager[object]:
 
     def build_and_get(route: Any, name: str) -> Any:
         with lock:
-            if deferred := vars(route).pop("deferred", None):
+            deferred = vars(route).pop("deferred", None)
+            if deferred:
                 deferred()
         return object.__getattribute__(route, name)
 

@@ -30,7 +30,8 @@ def emitted() -> Iterator[tuple[str, str]]:
     """Yields the event name and level of every log call in the code."""
     for folder in ("node", "broker", "api"):
         for path in (ROOT / folder).rglob("*.py"):
-            if not re.search(r"\b_?log\.\w+\(", source := path.read_text()):
+            source = path.read_text()
+            if not re.search(r"\b_?log\.\w+\(", source):
                 continue
             for call in ast.walk(ast.parse(source)):
                 match call:

@@ -39,7 +39,8 @@ def main(arguments: list[str]) -> int:
 
 
 def _previous(releases: Releases) -> Release:
-    if not (previous := releases.previous) or not previous.marker.exists():
+    previous = releases.previous
+    if not previous or not previous.marker.exists():
         raise InstallError("this machine has no earlier release; to install 0.5.0 or later, run make install in its checkout")
     return previous
 

@@ -89,10 +89,12 @@ def await_turn(read: Callable[[], Status], me: str) -> None:
 
 
 def _all_up(status: Status, me: str) -> Status:
-    if down := status.others_down(me):
+    down = status.others_down(me)
+    if down:
         raise InstallError(f"restarting {me} could stop all pushes, because another node is down: {down}", UNAVAILABLE)
     for node in status.nodes.keys() - {me}:
-        if others := ", ".join(name for name in status.uncounted_by(node) if name != me):
+        others = ", ".join(name for name in status.uncounted_by(node) if name != me)
+        if others:
             raise InstallError(f"restarting {me} could stop all pushes, because {others} cannot reach {node}", UNAVAILABLE)
     return status
 
@@ -120,7 +122,8 @@ def await_current(
             raise InstallError(f"{me} exited")
         if not reason:
             return
-        waited_s = (now := time.monotonic()) - began_at
+        now = time.monotonic()
+        waited_s = now - began_at
         if down and waited_s >= NO_QUORUM_S:
             raise InstallError(f"{me} is running, but cannot accept pushes while other nodes are down: {down}", UNAVAILABLE)
         if waited_s >= wait_s:
@@ -135,7 +138,8 @@ def _why_not_current(status: Status, me: str, targets: dict[str, int]) -> str:
     """Busy repositories are never all current at one moment, so ``targets`` keeps the first version seen of each."""
     if not status.is_ready(me):
         return str(status.nodes.get(me, {}).get("reason") or "it is not among the cluster's nodes")
-    if others := status.uncounted_by(me):
+    others = status.uncounted_by(me)
+    if others:
         return f"{', '.join(others)} cannot reach it yet"
     if status.state["more_repositories"] and not status.state["repositories"]:
         return "the repositories cannot be listed"
@@ -147,7 +151,8 @@ def _why_behind_elsewhere(status: Status, me: str, would_report: bool) -> str:
     """Covers the repositories that the status does not list. ``behind_s`` is the age of the oldest change that a node lacks."""
     if not status.state["more_repositories"]:
         return ""
-    if behind_s := status.health(me).get("behind_s"):
+    behind_s = status.health(me).get("behind_s")
+    if behind_s:
         return f"it has been catching up for {behind_s:.0f} s"
     return "" if would_report else "it is comparing its repositories with those of the other nodes"
 

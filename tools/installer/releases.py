@@ -85,7 +85,8 @@ class Releases:
         """Creates the folders and excludes other runs. Yields the lock's descriptor."""
         for folder in (self.home, self.launcher.parent, self._folder):
             folder.mkdir(parents=True, exist_ok=True)
-            if (found := folder.stat()).st_uid != os.geteuid() or found.st_mode & 0o022:
+            found = folder.stat()
+            if found.st_uid != os.geteuid() or found.st_mode & 0o022:
                 raise InstallError(
                     f"a user other than root can write {folder}, and could become root through it. "
                     f"If you trust its content, run: chown -R root: {self.home} && chmod -R go-w {self.home}"

@@ -108,4 +108,5 @@ class Switch:
 
 
 def _pid() -> int:
-    return service.pid if (service := Service.find()) else 0
+    service = Service.find()
+    return service.pid if service else 0

@@ -91,7 +91,8 @@ def _checked(text: str) -> DocumentNode:
     for operation in document.definitions:
         if isinstance(operation, OperationDefinitionNode):
             measure(operation.selection_set, 1, 1)
-    if errors := validate(SCHEMA, document, max_errors=ERRORS_MAX):
+    errors = validate(SCHEMA, document, max_errors=ERRORS_MAX)
+    if errors:
         is_excluded = any(_EXCLUDED_FIELD.search(each.message) for each in errors)
         raise GraphQLError(EXCLUDED) if is_excluded else errors[0]
     return document

@@ -164,7 +164,8 @@ class Query:
         return _connection(nodes, window.start, total > window.stop, cursor) | {"totalCount": total, "repositoryCount": total}
 
     async def _named(self, owner: str, name: str) -> Json:
-        if not (shown := await self._get(f"/repos/{RepositoryName.parse(f'{owner}/{name}')}")):
+        shown = await self._get(f"/repos/{RepositoryName.parse(f'{owner}/{name}')}")
+        if not shown:
             raise RestFailed(404, f"Could not resolve to a Repository with the name '{owner}/{name}'.")
         return self._repository(shown)
 
@@ -181,7 +182,8 @@ class Query:
     async def _archive(self, input: Json) -> Json:
         self.spend(PAGE_MAX)
         await self._req.service.access.try_refresh()  # another node may just have created the repository
-        if not (name := await listing.name_of(self._req, input["repositoryId"].removeprefix("R_"))):
+        name = await listing.name_of(self._req, input["repositoryId"].removeprefix("R_"))
+        if not name:
             raise RestFailed(404, f"Could not resolve to a Repository with the ID '{input['repositoryId']}'.")
         return {"repository": self._repository(await self._rest("PATCH", f"/repos/{name}", {"archived": True}))}
 
@@ -230,7 +232,8 @@ class Query:
         """Lists releases from a single REST page. The result may have fewer than ``first`` releases even if more exist."""
         if (given.get("orderBy") or {}).get("direction") == "ASC":
             raise problem("invalid-request", "Unsupported order: releases can only be listed newest first.")
-        page, skipped = divmod(start := _window(first, after).start, PAGE_MAX)
+        start = _window(first, after).start
+        page, skipped = divmod(start, PAGE_MAX)
         found = await self._get(f"{path}/releases", per_page=PAGE_MAX, page=page + 1) or []
         nodes = [self._release(path, each) for each in found[skipped : skipped + first]]
         return _connection(nodes, start, len(found) == PAGE_MAX or len(found) > skipped + first)
@@ -249,7 +252,8 @@ def _window(first: int, after: str | None) -> slice:
     """Returns the requested part of a list. A cursor is the number of items on the earlier pages."""
     if not 0 <= first <= PAGE_MAX or (after and not (after.isdecimal() and len(after) < 10)):
         raise problem("invalid-request", f"Invalid page: `first` must be 0 to {PAGE_MAX}, and `after` must be an endCursor.")
-    return slice(start := int(after or 0), start + first)
+    start = int(after or 0)
+    return slice(start, start + first)
 
 
 def _connection(nodes: list[Json], start: int, has_more: bool, cursor: str = "") -> Json:

@@ -47,7 +47,8 @@ async def add(req: ApiRequest) -> None:
 
 async def remove(req: ApiRequest) -> None:
     """Withdraws the account's own grant. The account keeps the rights that it has as a member of a group."""
-    if isinstance(req.access_state.records.get(account := req.access_state.present_owner(req.parts["account"].lower())), Group):
+    account = req.access_state.present_owner(req.parts["account"].lower())
+    if isinstance(req.access_state.records.get(account), Group):
         raise records.not_found(f"{account} is a group, not an account.")
     await records.edit(req, {"grants": {account: None}})
 

@@ -76,7 +76,8 @@ def fields(req: ApiRequest) -> dict[str, Any]:
 
 def check(given: Mapping[str, object], fixed: Mapping[str, object]) -> None:
     """Raises ``Problem`` if a non-empty field differs from its value in ``fixed``. The error never echoes a client's value."""
-    if names := [name for name, value in given.items() if value not in (None, "", [], {}, fixed.get(name))][:8]:
+    names = [name for name, value in given.items() if value not in (None, "", [], {}, fixed.get(name))][:8]
+    if names:
         allowed = {name: f"set {name} to {msgspec.json.encode(value).decode()}" for name, value in fixed.items()}
         advice = ", ".join(allowed.get(name, f"omit {shortened(name, 40)}") for name in names)
         raise invalid(f"gitquorum does not support the requested settings, and has changed nothing: {advice}.")

@@ -43,7 +43,8 @@ async def show(req: ApiRequest) -> Json:
 async def create(req: ApiRequest) -> Json:
     fields = {"content_type": "form"} | _fields(req)
     name = f"github-{secrets.token_hex(5)}"
-    if not (url := fields.pop("url", "")):
+    url = fields.pop("url", "")
+    if not url:
         raise fixed.invalid("Invalid request: config.url is required.")
     if any(_url(req, *each) == url for each in _visible(req)):
         raise fixed.invalid("Hook already exists on this repository")
@@ -64,7 +65,8 @@ async def delete(req: ApiRequest) -> None:
 
 
 async def ping(req: ApiRequest) -> None:
-    if not (reception := await req.service.hooks.test(req.by, _named(req)[0])).ok:
+    reception = await req.service.hooks.test(req.by, _named(req)[0])
+    if not reception.ok:
         raise fixed.invalid(f"The ping was not delivered: {reception.summary}.")
 
 

@@ -124,7 +124,8 @@ async def _change(req: ApiRequest, rule: Protection, fields: Json) -> Protection
 
 
 def _checking_rule(req: ApiRequest) -> Protection:
-    if not status_checks.are_enabled(rule := _rule(req)):
+    rule = _rule(req)
+    if not status_checks.are_enabled(rule):
         raise records.not_found("Required status checks not enabled")
     return rule
 
@@ -160,9 +161,11 @@ def _ref(req: ApiRequest) -> str:
 
 
 def _rule(req: ApiRequest) -> Protection:
-    if rule := req.settings(req.register).protect.get(_ref(req)):
+    rule = req.settings(req.register).protect.get(_ref(req))
+    if rule:
         return rule
-    if others := refs.rules_for(req, _ref(req)):
+    others = refs.rules_for(req, _ref(req))
+    if others:
         raise records.not_found(f"The branch has no rule of its own, but is protected by {_named(min(others, key=_named))}.")
     raise records.not_found("Branch not protected" if _ref(req) in req.register.refs else "Branch not found")
 

@@ -32,7 +32,8 @@ async def edit(
 async def grant(req: ApiRequest, holder: str, default: str) -> None:
     """Grants the requested permission. ``triage`` and ``maintain`` are refused, because no gitquorum role matches them."""
     permission = fixed.decode(req, _Grant, {}).permission or default
-    if not (roles := [role for role, name in PERMISSIONS.items() if permission in (role, name)]):
+    roles = [role for role, name in PERMISSIONS.items() if permission in (role, name)]
+    if not roles:
         raise fixed.invalid("Invalid permission: must be pull, push or admin. There are no triage, maintain or custom roles.")
     await edit(req, {"grants": {holder: roles[0]}})
 
@@ -50,7 +51,8 @@ def record_name(req: ApiRequest) -> str:
 
 
 def account_in_path(req: ApiRequest) -> str:
-    if req.access_state.user(account := req.access_state.present_owner(req.parts["account"].lower())) is None:
+    account = req.access_state.present_owner(req.parts["account"].lower())
+    if req.access_state.user(account) is None:
         raise not_found("Not Found: there is no such account.")
     return account
 

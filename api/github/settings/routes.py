@@ -22,7 +22,8 @@ async def serve(handler: Handler, req: ApiRequest) -> Response:
         await req.read_repository()
     if not req.service.access.open:
         await req.service.access.refresh()
-    if isinstance(content := await handler(req), Response):
+    content = await handler(req)
+    if isinstance(content, Response):
         return content
     return req.answer(content, 204 if content is None else 201 if req.request.method == "POST" else 200)
 

@@ -92,7 +92,8 @@ async def update(req: ApiRequest) -> Json:
 
 
 async def delete(req: ApiRequest) -> None:
-    _created_here(team := await _named(req))
+    team = await _named(req)
+    _created_here(team)
     await records.edit(req, None, of=team.group)
 
 
@@ -111,7 +112,8 @@ async def members(req: ApiRequest) -> list[Json]:
 async def member(req: ApiRequest) -> Json:
     team = await _named(req)
     account = records.account_in_path(req)
-    if (role := req.access_state.role_among(team.record.members, account)) is None:
+    role = req.access_state.role_among(team.record.members, account)
+    if role is None:
         raise records.not_found()
     return _membership(req, team, account, role)
 
@@ -150,7 +152,8 @@ async def repositories(req: ApiRequest) -> list[Json]:
 
 async def repository(req: ApiRequest) -> Json | None:
     team = await _named(req, for_grant=True)
-    if (role := req.access_state.role_among(req.settings(req.register).grants, team.group)) is None:
+    role = req.access_state.role_among(req.settings(req.register).grants, team.group)
+    if role is None:
         raise records.not_found()
     wants_details = ".repository" in req.request.headers.get("accept", "")
     return summary(req, req.register) | role_of(RIGHTS[role]) if wants_details else None
@@ -226,7 +229,8 @@ async def _save(req: ApiRequest, team: Team, name: str, about: str | UnsetType |
         raise fixed.invalid("Invalid name: must be printable, and contain a Latin letter or a digit.")
     fields = {"organization": team.organization, "name": name, **({} if about is UNSET else {"about": about})}
     await records.edit(req, {"kind": "group", "team": fields, "members": members}, check_names, of=team.group)
-    if not isinstance(record := req.access_state.records.get(team.group), Group):
+    record = req.access_state.records.get(team.group)
+    if not isinstance(record, Group):
         raise problem("read-unavailable", "The team was saved, but this node cannot read it yet.")
     return await _in_detail(req, team._replace(record=record))
 
@@ -241,7 +245,8 @@ async def _named(req: ApiRequest, *, for_grant: bool = False) -> Team:
             return _by_slug(access, organization, req.parts["team"].lower())
         return _as_team(access, organization, _by_number(access, req.parts["team_id"]), _created_in(access, organization))
 
-    if (team := await asyncio.to_thread(find)) and (for_grant or req.may(Right.ADMIN, team.group)):
+    team = await asyncio.to_thread(find)
+    if team and (for_grant or req.may(Right.ADMIN, team.group)):
         return team
     raise records.not_found()
 
@@ -280,7 +285,8 @@ def _created_in(access: AccessState, organization: str) -> dict[str, Team]:
 
 def _as_team(access: AccessState, organization: str, name: str, created: Mapping[str, Team]) -> Team | None:
     """Returns a group as a team of the organization. If a plain group's name is the slug of a team, the team hides it."""
-    if not isinstance(record := access.record(name), Group):
+    record = access.record(name)
+    if not isinstance(record, Group):
         return None
     team = Team(organization, OwnerId(name), record)
     holder = created.get(team.slug, None if record.team else team)
@@ -310,7 +316,8 @@ def _slug(name: str) -> str:
 def _members(access: AccessState, team: Team, after: str = "") -> Iterator[tuple[str, str, Role]]:
     """Yields each member's stored name, present name and role, in order. Removed accounts are skipped."""
     for name, role in parts.after(team.record.members, after):
-        if access.user(account := access.present_owner(name)):
+        account = access.present_owner(name)
+        if access.user(account):
             yield name, account, role
 
 

@@ -32,7 +32,8 @@ LINES = "application/x-ndjson"
 
 async def _route(request: Request, name: Name) -> bool:
     """Returns whether the client asked for a local read. Other requests are forwarded to a voter if necessary."""
-    if not (local := request.headers.get(CONSISTENCY_HEADER) == Consistency.LOCAL.value):
+    local = request.headers.get(CONSISTENCY_HEADER) == Consistency.LOCAL.value
+    if not local:
         await require_local(name.key)
     return local
 
@@ -65,7 +66,8 @@ class SnapshotRoutes:
 
     async def copies(self, after: str = "", name: str = "", fresh: bool = False) -> Response:
         """Returns a page of the list of repositories, with the state of this node's copy of each."""
-        if (page := await self._service.snapshots.copies(after, name=name, fresh=fresh)) is None:
+        page = await self._service.snapshots.copies(after, name=name, fresh=fresh)
+        if page is None:
             raise problem("no-such-path", "This cluster has no list of repositories: every node stores all of them.")
         return _json(page)
 

@@ -40,7 +40,8 @@ async def remove(req: PageRequest, fields: Fields) -> None:
 
 
 async def adopt(req: PageRequest, fields: Fields) -> None:
-    hook_name(name := fields.get("name", ""))
+    name = fields.get("name", "")
+    hook_name(name)
     message = "The webhook then belongs to its repositories, and reports their pushes even if its creator has no access."
     forms.confirm(req, fields, f"Adopt the webhook {name}", message)
     forms.check(req, await req.service.hooks.adopt(req.by, name))

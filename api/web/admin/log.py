@@ -50,7 +50,8 @@ class Filter(NamedTuple):
 
     def entries(self, changes: Iterable[RecordChange]) -> Iterator[Entry]:
         for change in filter(self._matches, changes):
-            if lines := [line for line in _lines(change) if self.text in line.casefold()]:
+            lines = [line for line in _lines(change) if self.text in line.casefold()]
+            if lines:
                 yield Entry(change, lines)
 
     def _matches(self, change: RecordChange) -> bool:

@@ -113,7 +113,8 @@ async def _add(req: PageRequest, fields: Fields) -> Response:
     kind = req.parts["kind"]
     message = f"The {kind} will own every repository whose name begins with {name}/."
     forms.confirm(req, fields, f"Add the {kind} {name}", message, opens=True)
-    if (outcome := await req.service.edits.edit(req.by, {name: {"kind": "user" if kind == "account" else kind}})) is None:
+    outcome = await req.service.edits.edit(req.by, {name: {"kind": "user" if kind == "account" else kind}})
+    if outcome is None:
         raise NotDone(f"Not done: the {kind} {name} already exists.", 409, "name")
     forms.check(req, outcome)
     return forms.redirect(f"{req.here}/{name}")
@@ -155,7 +156,8 @@ async def _link(req: PageRequest, fields: Fields) -> None:
 
 async def _unlink(req: PageRequest, fields: Fields) -> None:
     """Unlinks a login from its account. This can widen access: a disabled user might sign in again and get a new account."""
-    issuer = check_token_name(links.issuer_of(label := fields.get("issuer", "")))
+    label = fields.get("issuer", "")
+    issuer = check_token_name(links.issuer_of(label))
     opens = any(each.name == issuer and each.create_accounts for each in req.config.issuers)
     message = "The sessions of this login end. The account keeps its tokens and keys."
     message += " The person can then get a new account by signing in under another name." if opens else ""

@@ -129,10 +129,12 @@ class Survey:
         for position in _merged(self.access.names(Term.MAKER_ENTRY, name, after) for name in self.names):
             part, _, label = position.partition("/")
             effects: list[Effect] = []
-            if (holder := self.access.holder_of(part)) and (token := tokens_of(holder.value).get(label)):
+            holder = self.access.holder_of(part)
+            if holder and (token := tokens_of(holder.value).get(label)):
                 effects += self._credential(holder.name, label, token)
             for repository in () if holder else in_trash(part):
-                if token := tokens_of(saved_settings(self.access, repository)).get(label):
+                token = tokens_of(saved_settings(self.access, repository)).get(label)
+                if token:
                     effects += self._credential(self.access.lists.name_of(repository).lower(), label, token, repository)
             yield position, effects
 
@@ -251,7 +253,8 @@ class Survey:
     def _repository(self, name: str) -> Iterator[Effect]:
         settings = self.access.named(name)
         owner = self.access.present_owner(name.partition("/")[0])
-        if role := self.access.role_among(settings.grants, self.name):
+        role = self.access.role_among(settings.grants, self.name)
+        if role:
             yield Effect("stops", "grant", name, "", f"the role {role} in the repository {name}")
         if owner in self.names:
             state = f", which stays {settings.visibility}" if settings.visibility != "private" else ""
@@ -281,7 +284,8 @@ class Survey:
         applying = {owner: protect_of(self._after.record(owner)), record: {**ALWAYS, **rules} if "/" in record else rules}
         matchers = {each: lookup({each: "yes"}) for patterns in applying.values() for each in patterns} if rules else {}
         for pattern, rule in sorted(rules.items()):
-            if places := [_VERBS.get(each, each) for each in NAME_LISTS if not set(self.names).isdisjoint(getattr(rule, each))]:
+            places = [_VERBS.get(each, each) for each in NAME_LISTS if not set(self.names).isdisjoint(getattr(rule, each))]
+            if places:
                 text = f"the right to {' and '.join(places)} in the rule for {pattern} of {record}"
                 yield Effect("stops", "rule", record, pattern, text)
             if self._is_last_reporter(rule):

@@ -68,7 +68,8 @@ class Sender:
 
     def write(self, refs: Mapping[str, str], head: str | None, *, unfinished: bool = False) -> None:
         """Creates or moves refs. ``unfinished`` marks the repository as incomplete even if the refs fit into one push."""
-        if not (changed := {ref: oid for ref, oid in refs.items() if self.refs.get(ref) != oid}):
+        changed = {ref: oid for ref, oid in refs.items() if self.refs.get(ref) != oid}
+        if not changed:
             return
         if self._needs_marker and (unfinished or may_be_split(changed)):  # slow nodes can force a split of even a single batch
             self.mark_incomplete()

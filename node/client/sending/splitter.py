@@ -73,7 +73,8 @@ class Splitter:
         self.total_bytes = sum(commit.size_bytes for commit in commits)
         for group in self._groups((commit, commit.size_bytes) for commit in commits):
             yield from self._of_commits(group)
-        if not (rest := self._pack(tips)):
+        rest = self._pack(tips)
+        if not rest:
             yield from self._of_tips(sorted(tips - self._held))
             rest = self._pack(())
         assert rest is not None
@@ -90,7 +91,8 @@ class Splitter:
             yield from self._of_large_object(commits[0].oid)
 
     def _of_tips(self, tips: Sequence[str]) -> Iterator[Piece]:
-        if pack := self._pack(tips):
+        pack = self._pack(tips)
+        if pack:
             yield self._piece(pack, set(tips))
         elif len(tips) > 1:
             for half in _halves(tips):
@@ -105,7 +107,8 @@ class Splitter:
         )
         for group in self._groups(sorted((oid, size) for oid, kind, size in objects if kind == "blob")):
             yield from self._of_blobs(group)
-        if not (pack := self._pack([tip])):
+        pack = self._pack([tip])
+        if not pack:
             raise self._refusal(f"object {tip} without its files")
         yield self._piece(pack, {tip})
 

@@ -84,7 +84,8 @@ def disable(url: NodeUrl, name: Account, output: Output, choices: Chosen, confir
         leaving.settle()
     leaving.change({"disabled": True}, f"{account} is not locked out")
     if not is_own:
-        if rest := list(pages):
+        rest = list(pages)
+        if rest:
             leaving.show(rest)
         leaving.settle(f"{account} is locked out, but ")
     late = f"a node that is cut off from the others may still accept {account}'s tokens for up to {OUTDATED_S} s"
@@ -117,7 +118,8 @@ def _remove(leaving: "_Departure", confirm: Question) -> None:
     found = pages[0]["kind"] if pages else kind
     if found in ("user", "group") and found != kind:
         raise CommandError(f"{name} is a {found}, not a {kind}; see: gitquorum {found} list", Exit.NOT_FOUND)
-    if (was_removed := found == "removed") and choices == Choices():
+    was_removed = found == "removed"
+    if was_removed and choices == Choices():
         raise absent
     leaving.show(pages)
     result = {noun: name, "removed": was_removed, "repositories": owned_by(url, name)}
@@ -241,12 +243,15 @@ class _Departure:
             known, said = made_by(self.url, self.name)
             lines += said
         for done, words in ("revoked", "revoked"), ("handed over", f"handed over to {self.choices.successor}"):
-            if count := sum(effect["done"] == done for effect in effects):
+            count = sum(effect["done"] == done for effect in effects)
+            if count:
                 lines.append(f"{words}: {count:,} of the above")
         left = [effect for effect in effects if not effect["done"]]
-        if count := sum(effect["revocable"] for effect in left):
+        count = sum(effect["revocable"] for effect in left)
+        if count:
             lines.append(f"to revoke {count:,} of the above: {self._command} --revoke")
-        if count := sum(effect["transferable"] for effect in left):
+        count = sum(effect["transferable"] for effect in left)
+        if count:
             lines.append(f"to hand over {count:,} of the above: {self._command} --hand-over ACCOUNT")
         more: dict[str, Any] = {"may_know": known} if self.kind == "user" else {}
         more["changes"] = [each for _, each in sorted((self._planned if self.choices.dry_run else self._made).items())]

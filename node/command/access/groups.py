@@ -63,7 +63,8 @@ def _members(group: str, members: dict[str, str]) -> str:
 
 def _groups(url: str, only: str) -> dict[str, ShownRecord]:
     found = records(url, only)
-    if (present := followed(only, found.get(only, {}))) != only:
+    present = followed(only, found.get(only, {}))
+    if present != only:
         return _groups(url, present)
     everything = ((name, record) for name, record in found.items() if only in ("", name))
     return {name: {"members": {}, **record} for name, record in everything if record.get("kind") == "group"}

@@ -103,7 +103,8 @@ def listed(url: str, repository: str = "") -> Iterator[HookShown]:
     while query is not None:
         page = get(url, f"/hooks?{urlencode(query)}".removesuffix("?")).require("hooks cannot be listed", HookList)
         yield from page["hooks"]
-        query = {"cursor": cursor} if (cursor := page.get("next")) else None
+        cursor = page.get("next")
+        query = {"cursor": cursor} if cursor else None
 
 
 def covered(hook: HookShown) -> str:

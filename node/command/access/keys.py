@@ -74,7 +74,8 @@ def add(
         if name in held.get("tokens", {}):
             raise CommandError(f"{holder.name} has a token {name}, so a key cannot use that name: choose another --name")
         # The same key may be added again under its name, to change its rights or expiry.
-        if (same_name := held.get("keys", {}).get(name)) and same_name["key"].split()[:2] != key.split():
+        same_name = held.get("keys", {}).get(name)
+        if same_name and same_name["key"].split()[:2] != key.split():
             advice = f"choose another --name, or run: gitquorum key remove {name}{holder.option}"
             raise CommandError(f"{holder.name} has a key {name} already: {advice}")
         return {"keys": {name: {"key": key, "may": may, "ends": ends, "refs": refs or None}}}
@@ -130,11 +131,15 @@ def remove(
 
 def _last_day(url: str, days: int) -> str:
     """Counts from the cluster's earliest time, because this machine's clock may be wrong."""
-    if (answer := get(url, "/health")).status != 200:
+    answer = get(url, "/health")
+    if answer.status != 200:
         raise refuse(answer, "no key was added")
-    own = (pulse := answer.body_as(Pulse))["timestamp"]
-    if time := pulse.get("time", TimeBounds(earliest=own, latest=own)):  # nodes before 0.5.0 report only their own clock
+    pulse = answer.body_as(Pulse)
+    own = pulse["timestamp"]
+    time = pulse.get("time", TimeBounds(earliest=own, latest=own))
+    if time:  # nodes before 0.5.0 report only their own clock
         earliest, latest = (datetime.fromisoformat(bound).date() for bound in (time["earliest"], time["latest"]))
-        if (ends := earliest + timedelta(days=days)) >= latest:
+        ends = earliest + timedelta(days=days)
+        if ends >= latest:
             return ends.isoformat()
     raise CommandError("no key was added: too few of the nodes' clocks answer and agree; an operator can run gitquorum doctor")

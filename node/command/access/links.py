@@ -52,7 +52,8 @@ def unlink(
     def patch_of(linked: links.Links) -> links.LinksPatch:
         if subject is None or not links.at(linked, issuer):
             return {issuer: None}
-        if not (patch := links.removing(linked, issuer, subject)):
+        patch = links.removing(linked, issuer, subject)
+        if not patch:
             raise CommandError(f"there is no link to {printable(subject)}: {state(linked)}", Exit.NOT_FOUND)
         return patch
 

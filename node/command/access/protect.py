@@ -109,7 +109,8 @@ def _change(url: str, name: str, key: str, refs: str, rule: Patch | None, output
             raise CommandError(f"the rule for {refs} requires no status: add --status CONTEXT", Exit.USAGE)
         if "/" in key:  # the node refuses any token in an owner's rule
             before = _own(key, found).get(refs, {}).get("reporters", ())
-            if reason := why_unknown(tokens, before, found.get("tokens", {}), found.get("jobs", {})):
+            reason = why_unknown(tokens, before, found.get("tokens", {}), found.get("jobs", {}))
+            if reason:
                 raise CommandError(reason, Exit.USAGE)
         return {"protect": {refs: rule}}
 
@@ -148,7 +149,8 @@ def _show(url: str, name: str, key: str, output: Output) -> None:
         "who may push": [", ".join(rule["push"]) for rule in rules.values()],
         "who may also force-push, delete, move a tag": [", ".join(rule["force"]) for rule in rules.values()],
     }
-    if any(required := list(map(_required, rules.values()))):
+    required = list(map(_required, rules.values()))
+    if any(required):
         columns["required statuses"] = required
     if inherited:
         columns["inherited from"] = [""] * len(own) + [each["owner"] or "" for each in inherited]

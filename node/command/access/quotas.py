@@ -52,7 +52,8 @@ def _key(name: str) -> str:
 def _bytes_of(size: str) -> int | None:
     if size == "none":
         return None
-    if not (found := _SIZE.fullmatch(size.lower())):
+    found = _SIZE.fullmatch(size.lower())
+    if not found:
         raise CommandError(f"{size!r} is not a size: use a value such as 500MiB, 10GB or none", Exit.USAGE)
     number, prefix, binary = found.groups()
     return int(Decimal(number) * (1024 if binary else 1000) ** ("kmgt".index(prefix) + 1 if prefix else 0))

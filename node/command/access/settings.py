@@ -39,7 +39,8 @@ def grant(url: NodeUrl, name: RepoName, who: Who, role: Role, output: Output) ->
         output.warning(f"{holder} had no grant on {name}; check the spelling with: {_show_command(name)}")
     if wanted is None:
         with suppress(CommandError, NodeSilent):  # the command has already succeeded
-            for each in (left := roles(url, repository, holder))["access"]:
+            left = roles(url, repository, holder)
+            for each in left["access"]:
                 if each["who"] in (left["account"], "everybody", "all"):
                     output.warning(f"{each['who']} still has {each['may']} on {name}: {each['because']}")
     output.result({"repo_id": repository, "who": holder, "role": wanted, "changed": changed, **notes})

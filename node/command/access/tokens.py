@@ -216,7 +216,8 @@ def revoke(url: str, holder: Holder, name: str, output: Output) -> None:
     failed = f"{holder.name}'s token {name} still works"
     check_with = f"gitquorum token list{holder.option}"
     token = f"{holder.name}/{name}"
-    found = made_by(url, token) if (who := _caller(url)) and who.get("name") in (token, f"{token}~") else None
+    who = _caller(url)
+    found = made_by(url, token) if who and who.get("name") in (token, f"{token}~") else None
     if not change(url, {holder.name: {"tokens": {name: None, f"{name}~": None}}}, failed, check_with=check_with):
         raise CommandError(f"{holder.name} has no token {name}; see: {check_with}", Exit.NOT_FOUND)
     left, said = found or made_by(url, token)
@@ -272,9 +273,11 @@ def revoke_everybodys(url: str, output: Output, confirm: Question) -> None:
         output.warning(
             "your token is revoked too; to check for tokens created meanwhile, run as operator: gitquorum access log"
         )
-    if again := [name for name, each in after.items() if each.get("tokens")]:
+    again = [name for name, each in after.items() if each.get("tokens")]
+    if again:
         raise CommandError(f"new tokens were created in the meantime for {', '.join(again[:5])}: run the command again")
-    if keyed := sum(bool(each.get("keys")) for each in before.values()):
+    keyed = sum(bool(each.get("keys")) for each in before.values())
+    if keyed:
         output.warning(
             f"SSH keys of {keyed} accounts and repositories still work; an operator can list them with: gitquorum audit"
         )
@@ -284,7 +287,8 @@ def revoke_everybodys(url: str, output: Output, confirm: Question) -> None:
 def operator(home: Home, output: Output) -> None:
     """Print an operator's password for git. It needs a node's private key, but no account and no majority."""
     home.load()
-    if not (secret := CredentialStore(home).operator()):
+    secret = CredentialStore(home).operator()
+    if not secret:
         raise CommandError(
             "cannot read any node's private key: run this command on a node's machine, as the user that runs the node"
         )

@@ -104,7 +104,8 @@ def _check_same_names(file: Path, wanted: dict[str, ShownRecord], before: dict[s
 def _check_not_renamed(url: str, file: Path, wanted: Mapping[str, ShownRecord], there: AbstractSet[str]) -> None:
     """Refuses a file that has a repository only under a former name, because the import would remove its settings."""
     for name in sorted(each for each in wanted.keys() - there if "/" in each):
-        if (present := present_name(url, name).lower()) not in wanted:
+        present = present_name(url, name).lower()
+        if present not in wanted:
             advice = f"export again, or use the new name in {file}"
             raise CommandError(f"nothing was changed: {name} was renamed to {present}; {advice}", Exit.USAGE)
 

@@ -119,7 +119,8 @@ def proofs_for(config: Config, nodes: NodeList | None, earlier: Sequence[Sequenc
     """Builds the verifier. ``nodes`` may be forged, so it is used only if the configuration does not identify the founders."""
     if nodes and config.existing_cluster:
         Output().warning(f"{config.me} has existing_cluster set, so the founders and keys in its nodes.json are trusted too")
-        (proofs := Proofs(config, earlier)).trust(nodes)
+        proofs = Proofs(config, earlier)
+        proofs.trust(nodes)
         return proofs
     if nodes and len(nodes.founders) > 1 and set(nodes.founders) < set(config.voters.nodes):
         Output().warning(f"according to nodes.json, the founders were {', '.join(nodes.founders)}")
@@ -201,7 +202,8 @@ def _of_request(change: Change, request: Request) -> Iterator[Line]:
     elif lfs := request.lfs:
         yield from ({**common, "what": f"file {file.sha256}", "change": f"{file.size_bytes} bytes"} for file in lfs.adds)
         yield from ({**common, "what": f"file {name}", "change": "dropped"} for name in lfs.drops)
-        if lock := lfs.locks or lfs.unlocks:
+        lock = lfs.locks or lfs.unlocks
+        if lock:
             yield {
                 **common,
                 "what": f"lock {lock.path}",
@@ -213,7 +215,8 @@ def _of_request(change: Change, request: Request) -> Iterator[Line]:
     elif request.head is not None:
         yield {**common, "what": "HEAD", "change": request.head}
     elif request.packs and not request.updates:
-        what = f"object {root}" if (root := root_of(request)) else "objects"
+        root = root_of(request)
+        what = f"object {root}" if root else "objects"
         yield {**common, "what": what, "change": "stored without a ref"}
     for update in request.updates:
         old, new = ("none" if oid == ZERO_OID else oid for oid in (update.old, update.new))

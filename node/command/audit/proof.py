@@ -62,7 +62,8 @@ class Proofs:
 
     def trust(self, nodes: NodeList) -> None:
         """Trusts the founders and keys in ``nodes`` from now on."""
-        if (founders := VoterSet.of(nodes.founders)) not in self._founders:
+        founders = VoterSet.of(nodes.founders)
+        if founders not in self._founders:
             self._founders.append(founders)
         for node, record in nodes.nodes.items():
             known = self._keys.setdefault(node, [])

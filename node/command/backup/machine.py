@@ -24,7 +24,8 @@ def shared_by(config_file: Path) -> Welcome:
     try:
         config = Config.from_file(config_file)
         members = config.members
-        if listed := load_nodes(config.data_dir, config.private_key):
+        listed = load_nodes(config.data_dir, config.private_key)
+        if listed:
             records = {node: listed.nodes[node] for node in listed.within(listed.home, "active", "gone")}
             members = tuple(Member(id=node, url=each.url, public_keys=each.public_keys) for node, each in records.items())
         return welcome(config, members)
@@ -52,6 +53,7 @@ def save_schedule(node_folder: Path, schedule: BackupSchedule) -> None:
 
 def record_good_backup(home: Home, backup: Path) -> None:
     """Records the time, if this is the folder of the machine's nightly backup."""
-    if (schedule := read_schedule(home.folder)) and schedule.folder == str(backup.resolve()):
+    schedule = read_schedule(home.folder)
+    if schedule and schedule.folder == str(backup.resolve()):
         with as_owner_of(home.folder):
             save_schedule(home.folder, replace(schedule, good_at_s=int(time.time())))

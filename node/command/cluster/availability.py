@@ -110,7 +110,8 @@ class Availability:
     def cannot_rejoin(self, node: str) -> str:
         """Returns why the node cannot finish rejoining, or an empty string if nothing blocks it. A blocked node has to wait
         until other nodes return or an operator accepts a loss."""
-        if (health := self._health[node]).get("standing") == "stopped":
+        health = self._health[node]
+        if health.get("standing") == "stopped":
             return health["standing_reason"]
         if not self.working and health.get("standing") in ("new", "rejoining"):
             down = [name for name, state in self._statuses.items() if not state["running"]]
@@ -118,7 +119,8 @@ class Availability:
         if node in self.rejoining:
             grantors = self.having("active", "draining")
             absent = {*self.silent, *self.rejoining}
-            if len(present := [name for name in grantors if name not in absent]) < (needed := majority(len(grantors))):
+            present = [name for name in grantors if name not in absent]
+            if len(present) < (needed := majority(len(grantors))):
                 return f"it needs {needed} other members with their data, and only has {', '.join(present) or 'none'}"
             waited_for = [each for each in self.stranded if each.id == ACCESS_REPOSITORY.key]
         else:

@@ -44,7 +44,8 @@ class Copies:
 def copies_at(url: str, *, local: bool = False) -> Copies | None:
     """Asks a node. Returns ``None`` if there are enough copies, or if the node does not show its list to the caller."""
     with suppress(NodeSilent, CommandError):
-        if (answer := get(url, PATH, TIMEOUT_S)).ok:
+        answer = get(url, PATH, TIMEOUT_S)
+        if answer.ok:
             return copies_of(answer.body_as(ListedNodes), local=local)
     return None
 
@@ -56,7 +57,8 @@ def copies_of(listed: ListedNodes, *, local: bool = False) -> Copies | None:
     for each in listed.get("nodes", ()):
         regions.setdefault(each.get("region", home), []).append(each)
     voting = [name for name, members in regions.items() if name == home or any(each["repositories"] for each in members)]
-    if not (voting := [name for name in voting if _having(regions[name], "active")]):
+    voting = [name for name in voting if _having(regions[name], "active")]
+    if not voting:
         return None
     region = min(voting, key=lambda name: (_count(listed, regions[name]), name != home))
     members = regions[region]
@@ -112,6 +114,7 @@ def _add(listed: ListedNodes, missing: int, region: str, local: bool) -> str:
     total = len(listed["nodes"]) + missing
     if local and not region:
         return f"gitquorum up --nodes {total}"
-    if release := helm_release(urlsplit(listed["nodes"][0]["url"]).hostname or ""):
+    release = helm_release(urlsplit(listed["nodes"][0]["url"]).hostname or "")
+    if release:
         return f"gitquorum init --helm {release} --nodes {total}"
     return "gitquorum node add NAME --url URL" + (f" --region {region}" if region else "")

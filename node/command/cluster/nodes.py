@@ -256,12 +256,15 @@ def watch(url: str, output: Output) -> ListedNodes:
             "; ".join(f"{node}: {state}" for node, state in states if state) or "waiting for the nodes to count their copies …"
         )
         if line != shown:
-            output.progress(shown := line)
-        if (left := [_moving(each) for each in listed["nodes"]]) != before:
+            shown = line
+            output.progress(shown)
+        left = [_moving(each) for each in listed["nodes"]]
+        if left != before:
             before = left
             changed_at = time.monotonic()
         elif time.monotonic() - changed_at >= STUCK_S:
-            if obstacle := _obstacle(url, listed):
+            obstacle = _obstacle(url, listed)
+            if obstacle:
                 raise CommandError(f"the moves cannot finish: {obstacle}; for a fix, run: gitquorum doctor", Exit.UNAVAILABLE)
             changed_at = time.monotonic()
         time.sleep(2 * POLL_S)
@@ -273,7 +276,8 @@ def _obstacle(url: str, listed: ListedNodes) -> str:
     draining node does not count as an obstacle, even if it is down."""
     with suppress(CommandError, NodeSilent):  # releases before 0.4.0 do not list stranded repositories
         all_work = all(each["reachable"] and not each["problem"] for each in listed["nodes"])
-        if lost := in_order(islice(stranded_pages(url), HEALTHY_PAGES_MAX if all_work else None)):
+        lost = in_order(islice(stranded_pages(url), HEALTHY_PAGES_MAX if all_work else None))
+        if lost:
             return f"{counted(len(lost), 'repository has', 'repositories have')} no majority, such as {lost[0].reference}"
     unwell = [each for each in listed["nodes"] if each["problem"] and (each["reachable"] or each["state"] == "active")]
     copying = any(each["incoming"] and not each["problem"] for each in listed["nodes"])

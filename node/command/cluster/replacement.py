@@ -52,7 +52,8 @@ def _invite(
     names = ", ".join(node.id for node in lost)
     if not cluster.members:
         raise CommandError("no node with data answers; for the next step, run: gitquorum doctor", Exit.UNAVAILABLE)
-    if running := [node.id for node in lost if node.id not in cluster.silent]:
+    running = [node.id for node in lost if node.id not in cluster.silent]
+    if running:
         raise CommandError(f"{running[0]} is running; only a node that is switched off for good can be replaced", Exit.USAGE)
     losses = rejoin_losses(cluster) if accept_loss or not cluster.has_majority else ()
     output.warning(f"Once a new machine has joined, the old key of its node stops working. Keep {names} switched off.")

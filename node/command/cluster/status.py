@@ -90,7 +90,8 @@ def status(home: PartialCluster, output: Output) -> ClusterStatus:
         "more_repositories": more,
         "outposts": outposts.survey({node["url"]: node["health"] or {} for node in nodes if node["serving"]}, REPOSITORIES_MAX),
     }
-    if shown := link.status(home, cluster):
+    shown = link.status(home, cluster)
+    if shown:
         state["link"] = shown
     output.result(state, None if output.as_json else _human(state))
     return state
@@ -188,18 +189,22 @@ def _human(state: ClusterStatus) -> Group:
     parts: list[Any] = [table(("node", "url", "pid", "state", "reason"), nodes), ""]
     if copies := state["few_copies"]:
         parts += [Text(str(Copies(**copies))), ""]
-    if lacking := [node["id"] for node in state["nodes"] if node["ready"] and _lacks_history(node)]:
+    lacking = [node["id"] for node in state["nodes"] if node["ready"] and _lacks_history(node)]
+    if lacking:
         parts += [f"not all past changes are downloaded yet on {', '.join(lacking)}: do not remove another disk until then", ""]
-    if regions := _regions(state["nodes"]):
+    regions = _regions(state["nodes"])
+    if regions:
         parts += [*regions, ""]
     if state["outposts"]:
         parts += [outposts.table_of(state["outposts"]), ""]
     repairs = [f"{node['id']}: {said}" for node in state["nodes"] if (said := (node["health"] or {}).get("last_repair"))]
     if repairs:
         parts += ["damage found on disk and repaired:", *repairs, ""]
-    if done := [f"{node['id']}: {said}" for node in state["nodes"] if (said := (node["health"] or {}).get("maintenance"))]:
+    done = [f"{node['id']}: {said}" for node in state["nodes"] if (said := (node["health"] or {}).get("maintenance"))]
+    if done:
         parts += ["maintenance since each node started:", *done, ""]
-    if versions := summarize(node["health"] for node in state["nodes"]):
+    versions = summarize(node["health"] for node in state["nodes"])
+    if versions:
         parts.append(Text(f"{versions.detail}: {versions.fix}" if versions.fix else versions.detail))
     broker = state["broker"]
     down = "" if broker["running"] in (None, True) else "  NOT RUNNING"
@@ -224,12 +229,14 @@ def _regions(nodes: list[NodeStatus]) -> list[str]:
     """One line for each region, if there are several."""
     regions: dict[str, list[Health]] = {}
     for node in nodes:
-        if (health := node["health"]) and health.get("region"):
+        health = node["health"]
+        if health and health.get("region"):
             regions.setdefault(health["region"], []).append(health)
     lines = []
     for region, members in regions.items():
         line = f"region {region}: {', '.join(each['node_id'] for each in members)}"
-        if count := sum(each["read_replicas"] for each in members):
+        count = sum(each["read_replicas"] for each in members)
+        if count:
             behind_s = max(each["behind_s"] for each in members)
             line += f"; {counted(count, 'read replica')}, " + (f"{behind_s:,.0f} s behind" if behind_s else "current")
         lines.append(line)

@@ -60,7 +60,8 @@ def _human(body: TransactionState) -> Group:
         parts += ["", table(("ref", "reason"), [(each.get("ref"), each.get("reason")) for each in rejections])]
     if body.get("phases_ms"):
         parts += ["", _picture(body)]
-        if sentences := timeline.causes(body):
+        sentences = timeline.causes(body)
+        if sentences:
             parts += ["", *map(Text, sentences)]
     return Group(*parts)
 

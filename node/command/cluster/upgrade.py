@@ -58,7 +58,8 @@ def finalize(urls: Annotated[Sequence[str], From(_urls)], output: Output, confir
     except NodeSilent as error:
         code = Exit.UNKNOWN if error.sent else Exit.UNAVAILABLE
         raise CommandError(f"{error}; it is safe to run this command again", code) from error
-    _show(state := answer.require("cannot finalize the upgrade", UpgradeStatus), output)
+    state = answer.require("cannot finalize the upgrade", UpgradeStatus)
+    _show(state, output)
     if state["state"] != "finalized":
         raise CommandError("the upgrade has not finished yet; follow it with: gitquorum upgrade status", Exit.UNKNOWN)
 
@@ -135,10 +136,12 @@ def summarize(reports: Iterable[Health | None]) -> Summary | None:
     running = ", ".join(f"{node['node_id']} runs {node['version']}" for node in nodes) if mixed else f"version {min(versions)}"
     detail = f"{running}, cluster level {level}"
     needed = max(node.get("prepared_level", LOWEST) for node in nodes)
-    if outdated := ", ".join(node["node_id"] for node in nodes if node["supported_level"] < needed):
+    outdated = ", ".join(node["node_id"] for node in nodes if node["supported_level"] < needed)
+    if outdated:
         return Summary(level, "problem", f"{detail}; too old for level {needed}: {outdated}", f"upgrade {outdated}")
     if mixed or any(node["level"] < needed for node in nodes):
         return Summary(level, "note", f"{detail}; an upgrade is in progress", "gitquorum upgrade status")
-    if (available := min(node["supported_level"] for node in nodes)) > level:
+    available = min(node["supported_level"] for node in nodes)
+    if available > level:
         return Summary(level, "note", f"{detail}; level {available} is available", "gitquorum upgrade finalize")
     return Summary(level, "ok", detail)

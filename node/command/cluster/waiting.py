@@ -39,12 +39,14 @@ def wait_serving(node: ClusterNode, output: Output, obstacle: Callable[[], str] 
         if not node.address and processes.running(node) is None:
             lines = [line for line in processes.last_lines(node.log) if line.strip()] or ["no output"]
             raise CommandError(f"{node.id} exited: {lines[-1].strip()[:300]} (log: {node.log})")
-        if (now := time.monotonic()) >= min(news_at + NEWS_TIMEOUT_S, began_at + WAIT_S_MAX):
+        now = time.monotonic()
+        if now >= min(news_at + NEWS_TIMEOUT_S, began_at + WAIT_S_MAX):
             raise CommandError(
                 f"{node.id} is still not serving after {now - began_at:.0f} s{reason} ({DOCTOR})", Exit.UNAVAILABLE
             )
         if reason and now >= examined_at + EXAMINE_S:
-            if why := obstacle():
+            why = obstacle()
+            if why:
                 raise CommandError(f"{node.id} is running, but cannot serve: {why}; {DOCTOR}", Exit.UNAVAILABLE)
             examined_at = now
         if reason and now >= reported_at + PROGRESS_S:

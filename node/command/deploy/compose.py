@@ -209,7 +209,8 @@ class _Project:
     def _check_sources(self) -> None:
         """Refuses to continue if a key or password is missing: a new one would not match the existing configurations."""
         derived = [*(place.config for place in self._cluster.nodes), self._broker / "definitions.json"]
-        if not (made_from := [path.name for path in derived if path.exists()]):
+        made_from = [path.name for path in derived if path.exists()]
+        if not made_from:
             return
         for source in (self._home.passwords, *(place.key for place in self._cluster.nodes)):
             if not source.exists():
@@ -333,7 +334,8 @@ class _Project:
     def _complete_env(self, kind: Kind) -> None:
         """Adds what the file lacks even if the environment has it, because the next shell may not."""
         there = read_env(self._env, os.environ)
-        if not (missing := {name: value for name, value in self._wanted(kind).items() if name not in there}):
+        missing = {name: value for name, value in self._wanted(kind).items() if name not in there}
+        if not missing:
             return
         if not self._env.exists():
             head = "# Made by gitquorum init --compose, which only adds what is missing; see docs/run/deploy.md."

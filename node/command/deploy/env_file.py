@@ -43,7 +43,8 @@ def read_env(path: Path, environ: Mapping[str, str]) -> dict[str, str]:
             if text.startswith("#", at):
                 at = _end_of_line(text, at)
                 continue
-            if not (head := _NAME.match(text, at)):
+            head = _NAME.match(text, at)
+            if not head:
                 raise ValueError("expected NAME=value")
             if head["assigns"]:
                 _check_line_ending(text[at : head.end() + 1])
@@ -81,7 +82,8 @@ def _content(path: Path) -> bytes:
 
 
 def _end_of(pattern: re.Pattern[str], text: str, at: int) -> int:
-    return found.end() if (found := pattern.match(text, at)) else at
+    found = pattern.match(text, at)
+    return found.end() if found else at
 
 
 def _end_of_line(text: str, at: int) -> int:
@@ -100,7 +102,8 @@ def _value(text: str, at: int, known: Mapping[str, str]) -> tuple[str, int]:
     if not text.startswith(("'", '"'), at):
         end = _end_of_line(text, at)
         return _interpolated(text[at:end].partition(" #")[0].rstrip(), known), end
-    if not (quoted := _QUOTED.match(text, at)):
+    quoted = _QUOTED.match(text, at)
+    if not quoted:
         raise ValueError("the closing quote is missing")
     if quoted[1] == "'":
         return quoted[2].replace("\\'", "'"), quoted.end()
@@ -141,7 +144,8 @@ def _closing_brace(text: str, start: int) -> int:
 
 def _expression(text: str, known: Mapping[str, str]) -> str:
     """Evaluates the text between ``${`` and ``}``."""
-    if not (found := _BRACED.fullmatch(text)):
+    found = _BRACED.fullmatch(text)
+    if not found:
         raise ValueError("expected ${NAME} or ${NAME:-default}; write $$ for a dollar sign")
     value = known.get(found["name"], "")
     is_set = bool(value) if found["colon"] else found["name"] in known

@@ -57,7 +57,8 @@ def init_helm(
 ) -> dict[str, str]:
     """``target`` is NAMESPACE/RELEASE. ``urls`` is empty or contains the URL for clients. Raises ``CommandError``."""
     check_name(cluster)
-    if not (found := _TARGET.fullmatch(target)):
+    found = _TARGET.fullmatch(target)
+    if not found:
         raise CommandError("--helm takes NAMESPACE/RELEASE in lower case; RELEASE must have at most 28 characters", Exit.USAGE)
     if not 1 <= pods <= PODS_MAX or len(urls) > 1:
         raise CommandError(f"with --helm, --nodes must be 1 to {PODS_MAX}, and --url may be given only once", Exit.USAGE)
@@ -82,7 +83,8 @@ def init_helm(
             output.progress(f"pod {pod} will run the new node {values.nodes_of(pod)[-1]}")
         _write(values, folder, release, pods, hosts)
     needed = max([pods, *(ordinal + 1 for ordinal in vacated)])
-    if (count := values.added("replicaCount")).isdecimal() and 0 < int(count) < needed:
+    count = values.added("replicaCount")
+    if count.isdecimal() and 0 < int(count) < needed:
         output.warning(f"replicaCount in {folder.name}/values.json is {count}: raise it to run {needed} pods")
     secret = f"create secret generic {release}-keys --from-file {folder.name}/keys --dry-run=client -o yaml"
     options = f"-f {folder.name}/values.json --reset-then-reuse-values"  # which keeps the image, and what else --set gave

@@ -143,7 +143,8 @@ def make_node_folder(folder: Path, output: Output) -> None:
     if not os.access(folder, os.W_OK | os.X_OK):
         create = f"install -d -o {os.geteuid()} -g {os.getegid()} -m 700 {quoted}"
         raise CommandError(f"this user cannot write {folder}; run the following as root, then try again: {create}")
-    if (owner := folder.stat().st_uid) != os.geteuid():
+    owner = folder.stat().st_uid
+    if owner != os.geteuid():
         output.warning(f"{folder} belongs to another user. If the node runs as that user, first run: chown -R {owner} {quoted}")
 
 

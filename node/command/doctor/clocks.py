@@ -19,7 +19,8 @@ def clocks_agree(statuses: Statuses) -> list[Check]:
     undecided = dict[str, Health]()
     for node, state in statuses.items():
         health = state["health"] or {}
-        if abs(skew_s := health.get("clock_skew_s", 0)) > SKEW_S_MAX:
+        skew_s = health.get("clock_skew_s", 0)
+        if abs(skew_s) > SKEW_S_MAX:
             found.append(Check("clock", "problem", f"the clock of {node.id} is {_offset(skew_s)} its peers", _SYNCHRONIZE))
         if "clock_offsets_s" in health and _is_undecided(health):
             undecided[node.id] = health
@@ -35,7 +36,8 @@ def details_withheld(node: str, health: Health) -> Check | None:
         earliest = datetime.fromisoformat(bounds["earliest"])
         latest = datetime.fromisoformat(bounds["latest"])
         if (latest - earliest).total_seconds() <= VALID_S:
-            if abs(offset_s := time.time() - latest.timestamp()) <= VALID_S:
+            offset_s = time.time() - latest.timestamp()
+            if abs(offset_s) <= VALID_S:
                 return None
             detail = f"this machine's clock is {_offset(offset_s)} the time of {node}; {skipped}"
             return Check("clock", "problem", detail, "on this machine: timedatectl set-ntp true")

@@ -51,7 +51,8 @@ def rescued(statuses: Statuses) -> list[Check]:
     found = []
     command = "gitquorum repo rescue --yes"
     for node, state in statuses.items():
-        if count := len(unsaved(data_dir_of(node))) if node.config.is_file() else (state["health"] or {}).get("rescued"):
+        count = len(unsaved(data_dir_of(node))) if node.config.is_file() else (state["health"] or {}).get("rescued")
+        if count:
             kept = counted(count, "repository", "repositories")
             detail = f"{node.id} has {kept} in {RESCUED}, with pushes that may exist only there"
             fix = f"copy the pushes into new repositories, or delete the folders ({MANUAL}, Data that was kept aside)"

@@ -36,7 +36,8 @@ def environment() -> list[Check]:
 
 def _check_of(requirement: Requirement) -> Check:
     name, found, fix = requirement
-    if (git := version_of(found)) and git < GIT_VERSION_MIN:
+    git = version_of(found)
+    if git and git < GIT_VERSION_MIN:
         wanted = ".".join(map(str, GIT_VERSION_MIN))
         return Check(name, "note", f"{found} is older than {wanted}: repositories are not repacked", "apt-get install git")
     return Check(name, "problem" if fix else "ok", found, fix)

@@ -112,7 +112,8 @@ def broker_connections(statuses: Statuses) -> list[Check]:
     found = []
     connected = []
     for node, state in statuses.items():
-        if not (broker := (state["health"] or {}).get("broker")):
+        broker = (state["health"] or {}).get("broker")
+        if not broker:
             continue
         if node.address and (broker.get("name"), broker.get("state")) == ("rabbitmq", "up"):  # a local broker has its own check
             connected.append(node.id)

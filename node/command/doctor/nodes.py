@@ -52,7 +52,8 @@ def nodes_reachable(statuses: Statuses) -> list[Check]:
 def history(statuses: Statuses) -> list[Check]:
     """Reports incomplete history. A node can become ready while it is still downloading older history (K10)."""
     members = {node: state for node, state in statuses.items() if (state["health"] or {}).get("standing") == "member"}
-    if not (nodes := by_answer(members, "history_whole").get(False)):
+    nodes = by_answer(members, "history_whole").get(False)
+    if not nodes:
         return []
     wait = "do not remove another disk meanwhile; if this persists, see docs/run/troubleshooting.md, History is missing"
     return [Check("history", "problem", f"not all past changes are downloaded yet on {nodes}", wait)]
@@ -74,7 +75,8 @@ def zones_known(listed: ListedNodes | None) -> list[Check]:
         return []
     steps = []
     for each in (each for each in active if not each["zone"]):
-        installation = installation_of(name := each["node_id"], each["url"])
+        name = each["node_id"]
+        installation = installation_of(name, each["url"])
         if installation.zone:
             command = installation.run(f'gitquorum node update {name} --zone "$({installation.zone})"')
             steps.append(NodeCommand(name, installation.place, command))
@@ -118,7 +120,8 @@ def _not_ready(node: ClusterNode, state: NodeStatus) -> Check:
     """Reports a node that is serving requests but refuses writes."""
     standing = (state["health"] or {}).get("standing")
     problem = partial(Check, "nodes", "problem", f"{node.id} cannot write: {state['reason']}")
-    restart = node.installation.advice(*(commands := node.installation.restart))
+    commands = node.installation.restart
+    restart = node.installation.advice(*commands)
     if _has(state, Symptom.DISK_FAILED):
         return problem(f"dmesg | tail; if the disk is good again: {restart}").at(node, *commands)
     if standing == "stopped":
@@ -131,7 +134,8 @@ def _not_ready(node: ClusterNode, state: NodeStatus) -> Check:
 
 
 def _degraded(node: ClusterNode, state: NodeStatus) -> Check | None:
-    if (cause := (state.get("health") or {}).get("degraded", "")) not in _DEGRADED:
+    cause = (state.get("health") or {}).get("degraded", "")
+    if cause not in _DEGRADED:
         return None
     kind, fix = _DEGRADED[cause]
     return Check("nodes", kind, f"{node.id} is degraded ({cause}): {state['reason']}", fix)

@@ -48,11 +48,14 @@ def way_out(cluster: Availability, *, blocked: bool) -> list[Check]:
     # A rejoin cannot restore a repository if all its copies are lost. Recovery step 4 abandons such a repository.
     voters = {name for each in cluster.stranded if each.source and cluster.has_majority for name in each.unrestored}
     newest = [each.rolled_back for each in cluster.stranded if each.rolled_back in stuck and cluster.has_majority]
-    if first := next((name for name in (*newest, *stuck) if name in (*newest, *cluster.rejoining, *voters)), None):
+    first = next((name for name in (*newest, *stuck) if name in (*newest, *cluster.rejoining, *voters)), None)
+    if first:
         return [_rejoin(cluster, first, stuck[first])]
-    if needed := _indispensable(cluster, lost):
+    needed = _indispensable(cluster, lost)
+    if needed:
         return [_replace(cluster, needed)]
-    if active := [name for name in lost if name in cluster.having("active")]:
+    active = [name for name in lost if name in cluster.having("active")]
+    if active:
         fix = f"{_bring_back(cluster, active)}; if lost for good, copy the repositories to other nodes, and {AGAIN}"
         return [
             Check("lost nodes", "problem", _lost(cluster, lost), fix, _node(cluster, *(f"drain {each}" for each in active)))
@@ -148,7 +151,8 @@ def _not_added(node: ClusterNode) -> Check:
 
 def _can_start(cluster: Availability, name: str) -> bool:
     """Whether the node's folder is on this machine."""
-    return (place := cluster.by_id.get(name)) is not None and not place.address and not is_lost(place)
+    place = cluster.by_id.get(name)
+    return place is not None and not place.address and not is_lost(place)
 
 
 def _indispensable(cluster: Availability, lost: Sequence[str]) -> list[str]:
@@ -198,7 +202,8 @@ def _node(cluster: Availability, *arguments: str) -> tuple[str, ...]:
 
 
 def _stranded(cluster: Availability) -> str:
-    if not (found := cluster.stranded):
+    found = cluster.stranded
+    if not found:
         return ""
     names = some([each.reference for each in found])
     missing = sorted({node for each in found for node in each.voters if node not in cluster.intact(each)})

@@ -151,7 +151,8 @@ def _of_nodes(home: Home, cluster: Cluster, earlier: Sequence[Check], *, every: 
     """Runs the checks that query the nodes. The recovery advice depends on the earlier findings."""
     link_down = any(each.check == "link" for each in earlier)
     statuses = _statuses(home, cluster, link_down=link_down)
-    if removed := network.key_accepted(home, statuses):
+    removed = network.key_accepted(home, statuses)
+    if removed:
         return removed
     found = founding.one_cluster(statuses)
     if any(each.state == "problem" for each in found):

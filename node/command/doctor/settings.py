@@ -77,7 +77,8 @@ def cached_rights(cluster: Cluster) -> list[Check]:
     checks = []
     for node in cluster.nodes:
         with suppress(ValueError, OSError):
-            if (age_s := Config.from_file(node.config).access_max_age_s) > LONG_ACCESS_AGE_S:
+            age_s = Config.from_file(node.config).access_max_age_s
+            if age_s > LONG_ACCESS_AGE_S:
                 detail = f"while {node.id} is cut off, it honors revoked rights for up to {age_s:,.0f} s"
                 checks.append(Check("access", "note", detail, "unless its region needs that, lower access_max_age_s"))
     return checks

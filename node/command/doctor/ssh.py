@@ -15,7 +15,8 @@ TIMEOUT_S = 10.0
 
 def ssh_works(statuses: Statuses) -> list[Check]:
     checks = []
-    if closed := by_answer(statuses, "ssh").get("closed"):
+    closed = by_answer(statuses, "ssh").get("closed")
+    if closed:
         checks.append(Check("ssh", "problem", f"the SSH port is closed on {closed}", "gitquorum status shows the reason"))
     nodes = [node for node, state in statuses.items() if state["health"] and state["health"].get("ssh", "open") == "open"]
     return checks + [check for check in at_once(_probe, nodes) if check]
@@ -26,11 +27,13 @@ def _probe(node: ClusterNode) -> Check | None:
         announced = get(node.url, "/-/ssh").body_as(Ssh)
     except NodeSilent as error:
         return Check("ssh", "problem", str(error), "gitquorum status")
-    if not (url := announced.get("url")):
+    url = announced.get("url")
+    if not url:
         return None
     if is_loopback(url) and not is_loopback(node.url):  # e.g. a container port that is published only on loopback
         return Check("ssh", "note", f"{node.id}: {url} cannot be tested from here")
-    if problem := asyncio.run(_handshake(url, announced["known_hosts"])):
+    problem = asyncio.run(_handshake(url, announced["known_hosts"]))
+    if problem:
         return Check("ssh", "problem", f"{node.id}: {url}: {problem}", "check its log, public_ssh, ssh_host and the firewall")
     return Check("ssh", "ok", f"{node.id} accepts connections at {url}")
 

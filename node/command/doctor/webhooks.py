@@ -26,7 +26,8 @@ def same_hooks(statuses: Statuses) -> list[Check]:
     files = {}
     for node in statuses:
         with suppress(ValueError, OSError):  # the file is on another machine, or the configuration check reports it
-            if (config := Config.from_file(node.config)).hook_targets:
+            config = Config.from_file(node.config)
+            if config.hook_targets:
                 files[node] = read_hook_key(config.hook_key)
     causes = {mark: cause for key in files.values() for mark, cause in _resaved(key).items()}
     saved = grouped({node: fingerprint(key) for node, key in files.items()})
@@ -57,14 +58,16 @@ def hooks_run(statuses: Statuses) -> list[Check]:
 def _secrets_readable(hooks: list[HookShown]) -> list[Check]:
     """Reports hooks with a user-supplied secret that cannot be decrypted, e.g. after a restore without the old ``hook.key``."""
     unreadable = [each for each in hooks if received(each.get("code"), each["problem"]) is Reason.SECRET_UNREADABLE]
-    if names := [f"{each['name']} ({covered(each)})" for each in unreadable]:
+    names = [f"{each['name']} ({covered(each)})" for each in unreadable]
+    if names:
         fix = "put the old hook.key on every node, or set each secret again through GitHub's API (docs/use/webhooks.md)"
         return [Check("webhooks", "problem", f"hook.key cannot decrypt the secrets of {some(names)}", fix)]
     return []
 
 
 def _creators_present(hooks: list[HookShown]) -> list[Check]:
-    if not (names := [each["name"] for each in hooks if each.get("stopped") and not each["owned"]]):
+    names = [each["name"] for each in hooks if each.get("stopped") and not each["owned"]]
+    if not names:
         return []
     fix = f"for each, run one of: gitquorum hook adopt {names[0]}; gitquorum hook remove {names[0]}"
     return [Check("webhooks", "note", f"these hooks have stopped, because their creators lost access: {some(names)}", fix)]

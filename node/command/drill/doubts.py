@@ -124,7 +124,8 @@ class Doubts(threading.Thread):
         for doubt in self.all():
             if doubt.settled_at is None and equal and not doubt.pushed.txn:
                 doubt.outcome, doubt.settled_at = "never committed", time.monotonic()
-        if lost := [doubt for doubt in self.all() if doubt.outcome == "never committed"]:
+        lost = [doubt for doubt in self.all() if doubt.outcome == "never committed"]
+        if lost:
             oids = set().union(*(history.oids for history in self._histories if history.read()))
             for doubt in lost:
                 if doubt.pushed.new in oids:

@@ -59,7 +59,8 @@ class Plan:
     def of(cls, rounds: int | None, only: str | None, hold_s: float, limits: DrillLimits) -> "Plan":
         """Raises ``CommandError`` (USAGE)."""
         kinds = tuple(dict.fromkeys(word.strip() for word in only.split(",") if word.strip())) if only is not None else ()
-        if unknown := [kind for kind in kinds if kind not in KINDS]:
+        unknown = [kind for kind in kinds if kind not in KINDS]
+        if unknown:
             raise CommandError(f"--only takes {', '.join(KINDS)}, not {unknown[0]!r}", Exit.USAGE)
         if rounds is not None and not 0 < rounds <= ROUNDS_MAX:
             raise CommandError(f"--rounds must be a number from 1 to {ROUNDS_MAX}", Exit.USAGE)

@@ -108,11 +108,13 @@ class Partition:
         self._seconds = min(hold_s + ISOLATION_SPARE_S, 60.0)
 
     def begin(self) -> None:
-        if reason := _isolation(self.target, "PUT", {"seconds": self._seconds}):
+        reason = _isolation(self.target, "PUT", {"seconds": self._seconds})
+        if reason:
             raise CommandError(f"{self.target.id} cannot be cut off: {reason}", Exit.UNAVAILABLE)
 
     def end(self) -> None:
-        if reason := _isolation(self.target, "DELETE"):
+        reason = _isolation(self.target, "DELETE")
+        if reason:
             raise CommandError(f"{self.target.id}: {reason}; its partition ends automatically within {self._seconds:.0f} s")
 
 

@@ -149,7 +149,8 @@ def _certain(name: str, sources: list[Source], known: list[Source]) -> bool:
 
 def _source(node: ClusterNode) -> Source:
     try:
-        if (listed := all_copies(node.url)) is None:
+        listed = all_copies(node.url)
+        if listed is None:
             return Source(node.id, "answers", holds=_queried_holdings(node))
         source = Source(node.id, "answers")
         for each in listed:
@@ -271,7 +272,8 @@ def _read(node: ClusterNode) -> tuple[MutableMapping[str, Holding], str]:
     with copied(node.data) as db:
         record = read_member_record(db)
         forgot = "" if record.state is MemberState.MEMBER else f"it has lost its earlier data: {record.reason or 'it is new'}"
-        if left := unrestored.count(db):
+        left = unrestored.count(db)
+        if left:
             forgot = forgot or f"it has not restored {left:,} of its repositories"
         after = ""
         while page := keys(db, after, PAGE):
@@ -388,6 +390,7 @@ def _human(result: dict[str, Any]) -> Group:
                 (repo, e["node_id"], e["ref"], e["oid"] or no_oid, e["kept"] or "–") for repo, e in islice(refs, SHOWN_MAX)
             ]
             parts += ["", table(("repository", place, "ref", fate, "would stay"), found)]
-            if more := sum(1 for _ in refs):
+            more = sum(1 for _ in refs)
+            if more:
                 parts.append(f"… and {more} more: --json")
     return Group(*parts)

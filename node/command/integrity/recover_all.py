@@ -61,7 +61,8 @@ def recover_all(url: str, source: str | None, into: Path | None, output: Output,
         "behind_s": max((each["behind_s"] or 0 for each in survivors), default=0),
         "folder": None,
     }
-    if (rights := next((each for each in lost if each.id == ACCESS_REPOSITORY.key), None)) is None:
+    rights = next((each for each in lost if each.id == ACCESS_REPOSITORY.key), None)
+    if rights is None:
         if into is not None:
             raise CommandError("the home region works, so repositories are recovered in place: leave out --into", Exit.USAGE)
         result["repositories"], problems = _in_place(lost, url, alive, output, accept_loss=accept_loss)
@@ -83,8 +84,10 @@ def recover_all(url: str, source: str | None, into: Path | None, output: Output,
 
 def _region(url: str, source: str, members: Mapping[str, ListedNode], alive: Collection[str]) -> list[ListedNode]:
     """Returns the nodes of the region selected by ``--from``."""
-    region = members[name]["region"] if (name := nodes.resolve(url, source)) in members else source
-    if region not in (regions := {each["region"] for each in members.values()}):
+    name = nodes.resolve(url, source)
+    region = members[name]["region"] if name in members else source
+    regions = {each["region"] for each in members.values()}
+    if region not in regions:
         raise CommandError(f"there is no node or region {source}; the regions are {', '.join(sorted(regions))}", Exit.USAGE)
     if not any(members[name]["region"] == region for name in alive):
         raise CommandError(f"no node of {region} answers", Exit.UNAVAILABLE)
@@ -99,7 +102,8 @@ def _has_majority(repository: Stored, cut_off: Collection[str]) -> bool:
 
 def _check_home_is_lost(rights: Stored, members: Mapping[str, ListedNode], alive: Collection[str], into: Path | None) -> None:
     """Raises an error if a voter in the home region still answers. In a single-region cluster, ``into`` skips this check."""
-    if not (still := ", ".join(node for node in rights.voters if node in alive)):
+    still = ", ".join(node for node in rights.voters if node in alive)
+    if not still:
         return
     if len({each["region"] for each in members.values()}) > 1:
         raise CommandError(

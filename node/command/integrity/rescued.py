@@ -36,7 +36,8 @@ def _with_files(context: typer.Context) -> Home:
     """Prefers the machine's node to a login, because only that has files."""
     home = home_of(context)
     if not context.obj.home_is_named:
-        use_folder(context, home := choose_home(home, "node", named=False), named=False)
+        home = choose_home(home, "node", named=False)
+        use_folder(context, home, named=False)
     if isinstance(home, MachineNode):
         context.with_resource(chdir("/"))  # git fails in a folder that it may not read, and warns of such a home
         os.environ["HOME"] = "/nonexistent"

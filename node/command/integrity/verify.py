@@ -98,7 +98,8 @@ def _check_one_cluster(nodes: list[Scrubbed]) -> None:
     """Refuses nodes of different clusters, because each node compares its replicas only within its own cluster."""
     for node in nodes:
         with suppress(NodeSilent):
-            if others := get(node["url"], "/health").body_as(Health).get("other_clusters"):
+            others = get(node["url"], "/health").body_as(Health).get("other_clusters")
+            if others:
                 raise CommandError(f"{node['id']} and {', '.join(others)} belong to different clusters; run: gitquorum doctor")
 
 

@@ -53,16 +53,19 @@ def renew(home: OwnedHome, output: Output) -> None:
     if not home.config.is_file():
         raise CommandError(f"{home.folder} has no node.toml: run this on a node's machine, as root")
     config = Config.from_file(home.config)
-    if release := helm_release(urlsplit(config.urls[config.me]).hostname or ""):
+    release = helm_release(urlsplit(config.urls[config.me]).hostname or "")
+    if release:
         raise CommandError(f"a pod cannot renew its certificate: {helm_remedy(release)}")
     file = config.tls_certificate or home.folder / CERTIFICATE
     key = config.tls_key or home.folder / KEY
     if file.exists() and not _is_from_folders_ca(file):
         raise CommandError(f"{file} was not issued by the cluster's CA: ask its issuer to renew it")
-    _issue(hosts := hosts_of(config), file, key)
+    hosts = hosts_of(config)
+    _issue(hosts, file, key)
     validity = Validity.of(file)
     now = datetime.now(UTC)
-    if (found := validity.finding(now)) and found.refused:
+    found = validity.finding(now)
+    if found and found.refused:
         if validity.ends_at <= now:
             raise CommandError(f"clients will refuse the new certificate too, because {found.detail}: {found.fix}")
         output.warning(f"this machine's clock seems to be behind, because {found.detail}")

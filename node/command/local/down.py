@@ -70,7 +70,8 @@ def down(home: Home, output: Output, *, purge: bool = False) -> dict[str, Any]:
 
 def confirm_purge(home: Home, output: Output, confirm: Callable[[str], None]) -> None:
     """States what a purge deletes, even where nobody is asked."""
-    if statement := _purge_statement(home):
+    statement = _purge_statement(home)
+    if statement:
         output.progress(statement)
         confirm("Delete it?")
 
@@ -82,7 +83,8 @@ def _stored_names(home: Home) -> list[str]:
 
 def _purge_statement(home: Home) -> str:
     """Lists the data that a purge deletes. Returns an empty string if there is no data."""
-    if not (folders := home.node_folders):
+    folders = home.node_folders
+    if not folders:
         return ""
     aside = any(former_data(folder / "data") or any(folder.glob("data/.rescued/*.git-*")) for folder in folders)
     names = _stored_names(home)
@@ -114,7 +116,8 @@ def _stop(home: Home, cluster: Cluster, output: Output) -> dict[str, Any]:
 def _remove(home: Home) -> None:
     home.mark_unfinished()
     old_link = home.folder / "link.removed"
-    if (place := link.files_of(home)).config.is_file():  # rename first, as a partly deleted folder is unrecognizable
+    place = link.files_of(home)
+    if place.config.is_file():  # rename first, as a partly deleted folder is unrecognizable
         shutil.rmtree(old_link, ignore_errors=True)
         place.folder.rename(old_link)
     for folder in [old_link, *home.node_folders, home.broker_folder]:

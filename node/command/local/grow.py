@@ -39,7 +39,8 @@ def new_nodes(home: Home, cluster: Cluster, total: int) -> list[ClusterNode]:
     ports = {f"node-{number}": base_port + port_offset(number) for number in range(1, 2 * SSH_ABOVE + 1)}
     places = [home.local_node(name, port) for name, port in ports.items() if port + METRICS_ABOVE <= 65_535]
     free = [place for place in places if place.id not in used and _is_unused(place)][: NODES_MAX - len(cluster.nodes)]
-    if total > (most := len(cluster.nodes) + len(free)):
+    most = len(cluster.nodes) + len(free)
+    if total > most:
         raise CommandError(f"this local cluster can grow to at most {most} nodes, not {total}", Exit.USAGE)
     return free[: total - len(cluster.nodes)]
 
@@ -82,7 +83,8 @@ def prepare(home: Home, cluster: Cluster, places: list[ClusterNode], image: str)
     shared_keys.complete(node.folder for node in grown.nodes)
     brokers.configure(home, added, cluster.broker)
     brokers.broker_of(home, grown, image).stop_for_new_users()
-    if token := git_credentials.secrets(home)[0]:
+    token = git_credentials.secrets(home)[0]
+    if token:
         git_credentials.store(home, added, token)
     _save(home, cluster, grown)
     return grown
@@ -139,7 +141,8 @@ def forget(home: Home, name: str, output: Output) -> None:
     """Stops a node that was removed from the node list. The node's folder is kept."""
     with home.locked():
         cluster = home.load()
-        if removed := [node for node in cluster.nodes if node.id == name]:
+        removed = [node for node in cluster.nodes if node.id == name]
+        if removed:
             _drop(home, cluster, removed)
             output.progress(f"stopped {name}; you may delete {removed[0].folder}")
 

@@ -286,7 +286,8 @@ class Home:
         from node.storage.node_list import load_nodes
 
         configured = {each["id"]: each["url"].rstrip("/") for each in settings["members"]}
-        if (listed := load_nodes(self.folder / settings.get("data_dir", "data"), self.folder / "key.pem")) is None:
+        listed = load_nodes(self.folder / settings.get("data_dir", "data"), self.folder / "key.pem")
+        if listed is None:
             return configured
         found = {node: each.address(configured.get(node)) for node, each in listed.nodes.items() if each.state != "removed"}
         return {node: configured.get(node, url) if node == settings["node_id"] else url for node, url in found.items()}

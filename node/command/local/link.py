@@ -198,7 +198,8 @@ def _apply(place: LinkFiles, settings: LinkSettings, *, launch: bool = False) ->
     """Saves the settings and signals the link process. Starts a stopped link only if ``launch`` is set. Requires the lock."""
     serial = max(settings.serial, place.state().serial) + 1
     place.save_settings(replace(settings, serial=serial))
-    if (process := processes.running(place)) is not None:
+    process = processes.running(place)
+    if process is not None:
         with suppress(psutil.NoSuchProcess):
             process.send_signal(signal.SIGHUP)
     elif launch:

@@ -25,7 +25,8 @@ def parse_regions(text: str) -> dict[str, int]:
     """Parses text such as ``us,eu:1`` into the number of nodes in each region. Raises ``CommandError`` (USAGE)."""
     counts: dict[str, int] = {}
     for part in text.split(","):
-        if not (found := _REGION.fullmatch(part.strip())):
+        found = _REGION.fullmatch(part.strip())
+        if not found:
             raise CommandError(
                 f"--regions: {part!r} is not a region; use names made of lower-case letters, digits and '-', each with an "
                 "optional number of nodes: us,eu or us:3,eu:1",

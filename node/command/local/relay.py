@@ -188,7 +188,8 @@ class _Window:
 
 
 async def _sleep_until(moment: float) -> None:
-    if (left_s := moment - asyncio.get_running_loop().time()) > 0:
+    left_s = moment - asyncio.get_running_loop().time()
+    if left_s > 0:
         await asyncio.sleep(left_s)
 
 

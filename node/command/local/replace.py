@@ -32,11 +32,13 @@ def replace_local(home: Home, names: Sequence[str], output: Output, confirm: Cal
         cluster = home.load()
         lost = list(dict.fromkeys(map(cluster.node, names)))
         interrupted = not all((node.data / ".journal").exists() for node in lost)
-        if kept := [node.id for node in lost if not (is_lost(node) or (interrupted and _is_replacement(node)))]:
+        kept = [node.id for node in lost if not (is_lost(node) or (interrupted and _is_replacement(node)))]
+        if kept:
             raise CommandError(
                 f"{kept[0]} still has its settings or data; start it with: gitquorum start {kept[0]}", Exit.USAGE
             )
-        if not (others := [node for node in cluster.nodes if node.config.exists() and node not in lost]):
+        others = [node for node in cluster.nodes if node.config.exists() and node not in lost]
+        if not others:
             raise CommandError(
                 "cannot rejoin: no node with data is left; restore a backup into a new cluster (docs/run/recovery.md)"
             )
@@ -78,7 +80,8 @@ def _members(cluster: Cluster, others: Sequence[ClusterNode]) -> dict[str, Membe
     for name in {each["id"] for each in entries}.intersection(node.id for node in cluster.nodes):
         own = [each for each in entries if each["id"] == name]
         retired = {key for each in own for key in each.get("retired_keys", ())}
-        if keys := {key for each in own for key in each["public_keys"]} - retired:
+        keys = {key for each in own for key in each["public_keys"]} - retired
+        if keys:
             members[name] = {"id": name, "public_keys": sorted(keys), "retired_keys": sorted(retired)}
     return dict(sorted(members.items()))
 

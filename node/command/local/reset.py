@@ -56,8 +56,10 @@ def reset(
 def _checked(home: Home, names: list[str], join: str, *, found: bool) -> list[ClusterNode]:
     cluster = home.load()
     nodes = list(dict.fromkeys(map(cluster.node, names)))
-    if elsewhere := [node for node in nodes if not node.config.is_file()]:
-        place = "in its container" if (there := elsewhere[0].installation).prefix else there.place or "on its machine"
+    elsewhere = [node for node in nodes if not node.config.is_file()]
+    if elsewhere:
+        there = elsewhere[0].installation
+        place = "in its container" if there.prefix else there.place or "on its machine"
         raise CommandError(f"the files of {elsewhere[0].id} are not here; run this command {place}", Exit.USAGE)
     if join and (found or not re.fullmatch("[0-9a-f]{16}", join)):
         raise CommandError("--join takes a cluster ID (see gitquorum doctor), and cannot be used with --found", Exit.USAGE)

@@ -131,7 +131,8 @@ def up(home: Home, options: UpOptions, output: Output, ready_timeout_s: float = 
         for_prometheus(home, cluster)
     if not started:
         output.progress(f"already up: {len(cluster.nodes)} nodes, {cluster.broker.title}")
-    if state := link.status(home, cluster):
+    state = link.status(home, cluster)
+    if state:
         output.progress(link.summary(state))
     return {
         "already_up": not started,

@@ -25,7 +25,8 @@ def init_observability(home: Home, receiver: Receiver | None, output: Output) ->
         CommandError: FAILED if a node has no port for metrics.
     """
     cluster = home.load()
-    if silent := [node for node in cluster.nodes if not _metrics_port(home, node)]:
+    silent = [node for node in cluster.nodes if not _metrics_port(home, node)]
+    if silent:
         config = home.config if silent[0].address else silent[0].config
         host = ', and metrics_host = "::",' if silent[0].address else ""
         raise CommandError(f"{config} has no metrics_port; set it{host} on every node, restart the nodes, and try again")

@@ -64,7 +64,8 @@ def login(
     with _ca_file(urls[0], ca_file, ca_fingerprint) as file, trust.trusting(file):
         ca = trust.read_ca(file) if file else ""
         for url in urls:
-            if (answer := request(url, "GET", "/livez", unknown=True)).body != Alive(status="alive"):
+            answer = request(url, "GET", "/livez", unknown=True)
+            if answer.body != Alive(status="alive"):
                 raise not_a_node(url, answer)
         is_open = request(urls[0], "GET", "/whoami", unknown=True).body_as(WhoAmI).get("access") == "open"
         token = "" if is_open else _read_token(urls[0])
@@ -75,7 +76,8 @@ def login(
             who = answer.require(f"cannot sign in to {url}", WhoAmI)
     store.save(store.Login(urls), who["account"] or "token", token, ca)
     lines = [f"signed in to {', '.join(urls)} as {_describe(who)}"]
-    if problem := store.configure_git():
+    problem = store.configure_git()
+    if problem:
         output.warning(f"git is not signed in: {problem}; add {store.folder() / 'gitconfig'} to git's include.path")
     else:
         lines.append(f"git is signed in too: git clone {urls[0]}/OWNER/REPO.git")
@@ -108,7 +110,8 @@ def logout(
     url: Annotated[str | None, typer.Argument(help="Default: the most recent login.", metavar="[URL]")], output: Output
 ) -> None:
     """Remove a saved login from this machine. Does not revoke the token."""
-    if (found := store.find(url and _server(url))) is None:
+    found = store.find(url and _server(url))
+    if found is None:
         others = ", ".join(each.urls[0] for each in store.logins())
         if others:
             raise CommandError(f"no saved login for that URL; you are signed in to {others}", Exit.NOT_FOUND)
@@ -134,7 +137,8 @@ def _read_token(url: str) -> str:
         text = decode(read_limited(sys.stdin.buffer, "standard input"), "standard input", errors="replace")
     else:
         text = os.environ.get(TOKEN_VARIABLE) or getpass.getpass(f"Token for {url}: ")
-    if token := clean_token(text or os.environ.get(TOKEN_VARIABLE, ""), "the input"):
+    token = clean_token(text or os.environ.get(TOKEN_VARIABLE, ""), "the input")
+    if token:
         return token
     raise CommandError("no token given; an admin can create one with: gitquorum token create laptop --user NAME", Exit.USAGE)
 
@@ -154,12 +158,14 @@ def fetched_ca(url: str, given: str) -> Iterator[Path]:
     digits = given.lower().removeprefix("sha256:").replace(":", "")
     if not re.fullmatch("[0-9a-f]{64}", digits) or not url.startswith("https:"):
         raise CommandError("--ca-fingerprint needs an https:// URL, and sha256: with all 64 digits after it", Exit.USAGE)
-    if (pinned := _authorities(url, verify=False).get(f"sha256:{digits}")) is None:
+    pinned = _authorities(url, verify=False).get(f"sha256:{digits}")
+    if pinned is None:
         raise CommandError(
             f"the CA of {url} has another fingerprint, so no token was sent; gitquorum setup on a node prints the right one"
         )
     with TemporaryDirectory() as folder:
-        (file := Path(folder, "ca.pem")).write_text(pinned)
+        file = Path(folder, "ca.pem")
+        file.write_text(pinned)
         with trust.trusting(file):  # during a rotation, the verified node also vouches for the second CA
             file.write_text("".join(_authorities(url, verify=True).values()) or pinned)
         yield file

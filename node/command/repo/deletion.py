@@ -35,7 +35,8 @@ def delete(
     repository = repository_name(name)
     path = path_of(repository)
     found = get(url, path).require(name, Repository)
-    if (present := found.get("repo_id", name)).lower() != repository.key:
+    present = found.get("repo_id", name)
+    if present.lower() != repository.key:
         raise CommandError(f"{name} was renamed to {present}, and can be deleted only by that name", Exit.NOT_FOUND)
     query = "?permanent=true" if permanent else ""
     failed = f"{name} was not deleted"

@@ -32,7 +32,8 @@ def as_json(outcome: OwnerOutcome) -> dict[str, Any]:
 def as_text(moves: Sequence[Move], result: Mapping[str, Any]) -> Group:
     rows = [(move.name, move.result, *(_equal(move, what) for what in _COMPARED)) for move in moves]
     lines = [f"{move.name}: {line}" for move in moves for line in (move.problem, *move.notes) if line]
-    if left := [_left(kind, **total) for kind, total in result["left_behind"].items()]:
+    left = [_left(kind, **total) for kind, total in result["left_behind"].items()]
+    if left:
         lines.append(f"left at the source: {', '.join(left)}")
     lines.append(f"neither copied nor counted: {'; '.join(result['not_counted'])}")
     lines.append(", ".join(f"{name}: {count:,}" for name, count in result["counts"].items()))

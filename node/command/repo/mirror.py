@@ -52,12 +52,14 @@ def mirror(
     headers = {**authorization(url), **(LOCAL if local else {})}
     given = [("http.extraHeader", f"{header}: {value}") for header, value in headers.items()] + trust.git_settings(url)
     source = Remote(clone_url(url, str(repository)), given)
-    if new := not target.exists() or (target.is_dir() and not any(target.iterdir())):
+    new = not target.exists() or (target.is_dir() and not any(target.iterdir()))
+    if new:
         source.git("clone", "--mirror", "--", source.url, str(target), options=("-c", "clone.defaultRemoteName=origin"))
     else:
         if not _is_mirror(url, copy, repository, local=local):
             raise CommandError(f"{target} exists and is not a mirror of {repository}: choose another folder")
-        if (found := get(url, path_of(repository), local=local)).ok:
+        found = get(url, path_of(repository), local=local)
+        if found.ok:
             _follow_format(copy, found.body_as(Repository))
         source.fetch(copy.path, ["+refs/*:refs/*"])
     stored = get(url, path_of(repository), local=local).require(f"{target} may lack large files", Repository)
@@ -78,7 +80,8 @@ def _follow(copy: LocalRepository, url: str, repository: Repository) -> None:
     if not _origin(copy).lower().endswith(f"/{repository['repo_id'].lower()}.git"):
         copy.run("config", "remote.origin.url", clone_url(url, repository["repo_id"]))
     # Compare with the description saved by the last run, so that edits made only in the mirror are preserved.
-    if (about := repository.get("about", "")) != copy.run("config", "--default=", "gitquorum.about"):
+    about = repository.get("about", "")
+    if about != copy.run("config", "--default=", "gitquorum.about"):
         (copy.path / "description").write_text(f"{about}\n", encoding="utf-8")
         copy.run("config", "--", "gitquorum.about", about)
 
@@ -102,7 +105,8 @@ def _follow_format(copy: LocalRepository, repository: Repository) -> None:
 def _empty_reftable(copy: LocalRepository, head: str) -> None:
     """Removes the tables of a mirror without objects, whose only ref is HEAD. Each table records a hash function, and git
     cannot read one of another format. This is done on every run, because 0.4.0 changed the format and kept the tables."""
-    if (listing := copy.path / "reftable" / "tables.list").exists():
+    listing = copy.path / "reftable" / "tables.list"
+    if listing.exists():
         listing.write_bytes(b"")
         for table in listing.parent.glob("*.ref"):
             table.unlink()

@@ -28,7 +28,8 @@ def mirror_id(url: str, repository: str, folder: Path | None, output: Output, *,
         raise CommandError(f"{target} exists, and --id cannot update a mirror: choose a new folder", Exit.USAGE)
     source = Source(url, local=local, with_list=True)
     with closing(source), tempfile.TemporaryDirectory() as path, writing(Path(path)) as files:
-        if (found := source.snapshot(name.key)) is None:
+        found = source.snapshot(name.key)
+        if found is None:
             where = "this node has no copy of" if local else "there is no"
             raise CommandError(f"{where} {repository}; see: gitquorum repo where --id {repository}", Exit.NOT_FOUND)
         register = found[0]
@@ -44,7 +45,8 @@ def mirror_id(url: str, repository: str, folder: Path | None, output: Output, *,
     result = {"id": name.key, "folder": str(target), "new": True}
     summary = f"mirrored --id {repository}: {target}"
     report(result, summary, lacking, output, accepted=missing_files)
-    if command := unfinished_command(register):
+    command = unfinished_command(register)
+    if command:
         raise CommandError(f"{target} is incomplete, because '{command}' has not finished writing {repository}")
 
 

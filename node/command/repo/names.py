@@ -78,7 +78,8 @@ def trash(
         return
     is_empty = True
     for page in _trash_pages(url):
-        if rows := [_trash_row(each) for each in page["repositories"]]:
+        rows = [_trash_row(each) for each in page["repositories"]]
+        if rows:
             shown = table(("repository", "id", "deleted (UTC)", "by", "kept until"), rows)
             shown.show_header = is_empty
             is_empty = False
@@ -143,7 +144,8 @@ def purge(
 
 
 def _find(url: str, name: str, *, by_id: bool) -> Trashed:
-    owner, _, short = (key := repository_name(name).key).partition("/")
+    key = repository_name(name).key
+    owner, _, short = key.partition("/")
     owner = "" if by_id else owner  # an ID names the original owner, who may have transferred the repository
     listed = trashed(url, owner)  # the owner may have another name by now
     found = [each for each in listed if (each["id"] == key if by_id else each["repo_id"].lower().endswith(f"/{short}"))]

@@ -60,7 +60,8 @@ def remove(url: str, name: str, region: str, output: Output, *, accept_loss: boo
         f"{name}@{region} was not removed",
         OutpostPage,
     )
-    if found := _wait(url, name, region, body, lambda found: found is None):
+    found = _wait(url, name, region, body, lambda found: found is None)
+    if found:
         text = f"{name}@{region} is removed once its pushes are home ({_state(found)}); see: {_show_command(name)}"
     else:
         text = f"removed {name}@{region}" + ("" if accept_loss else "; all its pushes are home")

@@ -94,7 +94,8 @@ def show(url: NodeUrl, name: RepoName, output: Output) -> None:
         for each in replicas
     ]
     plain = {key: value for key, value in found.items() if not isinstance(value, dict | list)}
-    if (answer := get(url, path_of(repository) + "/missing-files?limit=1")).ok:  # nodes up to 0.3.0 lack this route
+    answer = get(url, path_of(repository) + "/missing-files?limit=1")
+    if answer.ok:  # nodes up to 0.3.0 lack this route
         missing = answer.body_as(MissingFilePage)
         count = missing["count"]
         complete = missing["complete"]

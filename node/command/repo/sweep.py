@@ -168,11 +168,13 @@ def _ended(url: str, path: str, name: str, wait_s: float, progress: Callable[[in
     while (spent_s := time.monotonic() - began_at) < wait_s:
         time.sleep(min(max(POLL_S, spent_s / 10), POLL_S_MAX, wait_s - spent_s))
         with suppress(NodeSilent):  # the node may be restarting
-            state = (answer := get(url, path)).body_as(SweepState)
+            answer = get(url, path)
+            state = answer.body_as(SweepState)
             if answer.ok and not state["running"]:
                 return state
             if answer.ok and (done_bytes := state.get("done_bytes", 0)) >= shown_bytes + LARGE_BYTES:
-                progress(shown_bytes := done_bytes)
+                shown_bytes = done_bytes
+                progress(shown_bytes)
             if not answer.ok and answer.status < 429:
                 raise refuse(answer, name)
     return None

@@ -58,10 +58,12 @@ def survey(home: Home) -> Survey:
             return _of_nodes(home)
         except KeyRefused as error:
             raise CommandError(str(error)) from error
-    if (keys := home.folder / "keys").is_dir() and (home.folder / "values.json").is_file():
+    keys = home.folder / "keys"
+    if keys.is_dir() and (home.folder / "values.json").is_file():
         files = KeyFiles(keys / "hook.key", keys / "ssh.key", (keys / CERTIFICATE, keys / KEY))
         return Survey([_here(home.folder.name, files)], layout="helm")
-    if not (folders := home.node_folders):
+    folders = home.node_folders
+    if not folders:
         raise NoCluster(home.folder, "run this on a node's machine, or in the folder that init --compose or --helm made")
     return Survey([_here(each.name, KeyFiles.of(Config.from_file(each / "node.toml"))) for each in folders], layout="compose")
 
@@ -99,7 +101,8 @@ def _of_nodes(home: Home) -> Survey:
 def _stored_members(places: Sequence[ClusterNode], configs: Mapping[ClusterNode, Config]) -> set[str]:
     lists = [known for config in configs.values() if (known := load_nodes(config.data_dir, config.private_key))]
     members = {place.id for place in places}
-    if newest := max(lists, key=lambda each: each.version, default=None):
+    newest = max(lists, key=lambda each: each.version, default=None)
+    if newest:
         return members.union(newest.nodes).difference(newest.having("removed"))
     return members
 

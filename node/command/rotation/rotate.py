@@ -153,7 +153,8 @@ class Rotation:
             raise CommandError(f"{source}: {silent[source]}", Exit.UNAVAILABLE)
         if source not in holdings:
             raise CommandError(f"no node {name!r} has the {self._title}; there are: {', '.join(holdings)}", Exit.NOT_FOUND)
-        if not (right := holdings[source]).keys:
+        right = holdings[source]
+        if not right.keys:
             raise CommandError(right.damage or f"{source} has no {self._title}: choose another node")
         nodes = [node for node, each in holdings.items() if each.fingerprints != right.fingerprints]
         self._apply(right.keys, nodes, f"the {self._title} of {source} is copied", self._copy_command(source))
@@ -161,7 +162,8 @@ class Rotation:
     def _checked(self) -> KeyState:
         progress = self._progress
         copy = f"{self._command} --copy-from NODE"
-        if damaged := {node: each.damage for node, each in progress.holdings.items() if each.damage}:
+        damaged = {node: each.damage for node, each in progress.holdings.items() if each.damage}
+        if damaged:
             raise CommandError(f"a key file cannot be used.\n{_listed(damaged)}\nRepair it, or overwrite it with: {copy}")
         if not progress.keys:
             raise CommandError(f"no node has the {self._title}; to generate one, run: {self._command} --now")

@@ -46,7 +46,8 @@ def check_machine(folder: Path, plan: Plan, *, had_node: bool = False) -> list[C
 
 def _installation(had_node: bool) -> list[Check]:
     found = []
-    if not os.access(program := system_path(PROGRAM), os.X_OK):
+    program = system_path(PROGRAM)
+    if not os.access(program, os.X_OK):
         found.append(Check("program", "problem", f"{program} is missing", "in the checkout: make install"))
     if not (system_path(UNITS).is_dir() and service.ask("systemctl", "show", "--property=Version")):
         found.append(Check("systemd", "problem", "systemd is not running", "docs/run/deploy.md, Containers"))
@@ -79,7 +80,8 @@ def _port(address: str, port: int, advice: str = "") -> Check:
         if error.errno != errno.EADDRINUSE:
             return Check("port", "problem", f"cannot listen on port {port} of {address}: {error.strerror}", "ip address")
         detail, _, fix = sockets.who_holds(port).rpartition("; ")
-        if (process := sockets.holder(port)) and (unit := service.unit_of(process)):
+        process = sockets.holder(port)
+        if process and (unit := service.unit_of(process)):
             fix = f"stop it with: systemctl disable --now {shlex.quote(unit)}"
         return Check("port", "problem", detail, advice or f"use another port in the node's URL, or {fix}")
     return Check("port", "ok", f"{port} is free")
@@ -131,7 +133,8 @@ def _inviter(plan: Joining) -> list[Check]:
         again = f"on a node of the cluster: gitquorum node add {plan.node_id} --url {plan.url}"
         again += f", or if this machine replaces a lost one: gitquorum node replace {plan.node_id}"
         found.append(Check("invitation", "problem", "it has expired", again))
-    if (skew_s := abs(time.time() - now_s)) <= clocks.SKEW_S_MAX:
+    skew_s = abs(time.time() - now_s)
+    if skew_s <= clocks.SKEW_S_MAX:
         return [*found, _clock()]
     detail = f"it differs from that of {url} by {skew_s:,.0f} s"
     return [*found, Check("clock", "problem" if skew_s > SKEW_S_MAX else "note", detail, f"on both machines: {SYNCHRONIZE}")]

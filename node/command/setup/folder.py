@@ -63,7 +63,8 @@ def configured_earlier(folder: Path, plan: Plan | None) -> Record | None:
         _check_same(folder, record, plan)
         return record
     own = {RECORD} if record is None else set() if record.finished else _WRITTEN
-    if found := [name for name in _contents(folder) if name.removesuffix(".new") not in own]:
+    found = [name for name in _contents(folder) if name.removesuffix(".new") not in own]
+    if found:
         raise CommandError(
             f"{folder} may hold a node, so nothing was changed. It contains {some(found)}. Check it with: gitquorum doctor. "
             + _start_over(folder)
@@ -84,7 +85,8 @@ def is_free(folder: Path) -> bool:
 def earlier_run(folder: Path, plan: Plan) -> Record | None:
     """Returns the record of an earlier run, if that had the same arguments."""
     with suppress(CommandError):
-        if (record := _read_record(folder)) and record.arguments == plan.arguments:
+        record = _read_record(folder)
+        if record and record.arguments == plan.arguments:
             return record
     return None
 
@@ -92,7 +94,8 @@ def earlier_run(folder: Path, plan: Plan) -> Record | None:
 def _contents(folder: Path) -> list[str]:
     """Lists the folder, without what was put aside. Empty volumes may be mounted on it and on ``data``."""
     names = set(os.listdir(folder)) - _OF_NO_NODE if folder.exists() else set()
-    if (data := folder / "data").is_dir() and not data.is_symlink() and set(os.listdir(data)) <= _OF_NO_NODE:
+    data = folder / "data"
+    if data.is_dir() and not data.is_symlink() and set(os.listdir(data)) <= _OF_NO_NODE:
         names.remove(data.name)
     return sorted(names)
 
@@ -167,7 +170,8 @@ def _new_record(plan: Plan) -> Record:
 
 def redeem(folder: Path, plan: Joining, output: Output) -> Record:
     join.redeem(ClusterNode(plan.node_id, 0, folder), plan.invitation, output, MADE_BY)
-    _save(folder, record := _new_record(plan))
+    record = _new_record(plan)
+    _save(folder, record)
     return record
 
 
@@ -194,7 +198,8 @@ def check_complete(folder: Path) -> None:
     """Raises ``CommandError`` if the node needs a file that the cluster could not provide."""
     settings = read_toml(folder / "node.toml")
     needed = (folder / settings[name] for name in ("tls_certificate", "tls_key", "pre_receive") if name in settings)
-    if missing := [str(path) for path in needed if not os.access(path, os.R_OK)]:
+    missing = [str(path) for path in needed if not os.access(path, os.R_OK)]
+    if missing:
         raise CommandError(f"provide {' and '.join(missing)}, readable for the user gitquorum, and then run: gitquorum setup")
 
 

@@ -42,7 +42,9 @@ def set_public_url(
     dry_run: DryRun = False,
 ) -> None:
     """Give the cluster one name for clients. Run it as root, on one machine after another. It restarts the node."""
-    if (parts := urlsplit(url := checked_url(url))).scheme != "https":
+    url = checked_url(url)
+    parts = urlsplit(url)
+    if parts.scheme != "https":
         raise CommandError("the URL must begin with https://", Exit.USAGE)
     with as_owner_of(home.folder):
         before = Config.from_file(home.config)
@@ -121,7 +123,8 @@ def _checked(source: Path, own_host: str) -> datetime:
         validity = ServerCertificate(source / CHAIN, source / PRIVATE_KEY).validity
     except CertificateRefused as error:
         raise CommandError(f"nothing was changed: {error}", Exit.USAGE) from error
-    if (found := validity.finding(datetime.now(UTC))) and found.refused:
+    found = validity.finding(datetime.now(UTC))
+    if found and found.refused:
         raise CommandError(f"nothing was changed: {found.detail}", Exit.USAGE)
     if not _covers(source / CHAIN, own_host):
         raise CommandError(f"nothing was changed: {source / CHAIN} does not cover {own_host}, the node's own name", Exit.USAGE)

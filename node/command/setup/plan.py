@@ -129,14 +129,18 @@ def plan_of(given: SetupOptions, shared: Welcome | None = None) -> Plan | None:
         raise CommandError("--restore needs this machine's --url" if given.restore else USAGE, Exit.USAGE)
     if given.number and not given.restore:
         raise CommandError("--number needs --restore", Exit.USAGE)
-    parts = urlsplit(url := node_url(given.url))
+    url = node_url(given.url)
+    parts = urlsplit(url)
     if parts.scheme != "https" or parts.path or "@" in given.url:
         raise CommandError("--url must be an https URL without a user or path, such as https://git1.example.org", Exit.USAGE)
-    if (admin := "" if given.admin is None else owner_name(given.admin)) in RESERVED:
+    admin = "" if given.admin is None else owner_name(given.admin)
+    if admin in RESERVED:
         raise CommandError(f"the name {admin} is reserved; choose another one for --admin", Exit.USAGE)
     saved = shared.settings if shared else {}
-    check_name(cluster := saved.get("cluster", "gitquorum") if given.cluster is None else given.cluster)
-    if (ssh_port := given.ssh_port or (SSH_PORT if given.ssh else saved.get("ssh_port"))) == (parts.port or 443):
+    cluster = saved.get("cluster", "gitquorum") if given.cluster is None else given.cluster
+    check_name(cluster)
+    ssh_port = given.ssh_port or (SSH_PORT if given.ssh else saved.get("ssh_port"))
+    if ssh_port == (parts.port or 443):
         raise CommandError("SSH needs a port of its own; choose one with --ssh-port", Exit.USAGE)
     members = saved.get("members", ())
     name = next((each["id"] for each in members if node_url(each["url"]) == url), members[0]["id"] if members else FOUNDER)
@@ -187,7 +191,8 @@ def with_broker_password(broker: str) -> str:
     """Completes the broker's URLs with the password, unless they have one. Raises ``CommandError`` (USAGE)."""
     if not broker or all(urlsplit(each).password for each in split(broker)):
         return broker
-    if not (password := os.environ.get(PASSWORD_VARIABLE, "")):
+    password = os.environ.get(PASSWORD_VARIABLE, "")
+    if not password:
         if sys.stdin.isatty():
             password = getpass.getpass("Password at the broker: ")
         else:

@@ -78,7 +78,8 @@ def schedule_backup(
         return
     _hand_over(folder, home.folder.stat())
     with as_owner_of(home.folder):
-        if (earlier := read_schedule(home.folder)) is None or earlier.folder != str(folder):
+        earlier = read_schedule(home.folder)
+        if earlier is None or earlier.folder != str(folder):
             save_schedule(home.folder, BackupSchedule(str(folder), int(time.time())))
     unit = SERVICE_UNIT.format(folder=folder, keep=keep, program=system_path(PROGRAM), place=home.folder)
     service.install_timer(unit, TIMER_UNIT.format(at=at))

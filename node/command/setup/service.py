@@ -41,7 +41,8 @@ def check_root() -> None:
 @contextmanager
 def alone() -> Iterator[None]:
     """Keeps a second ``setup`` out. Without the units' folder, the check of systemd ends the run before any change."""
-    if not (units := system_path(UNITS)).is_dir():
+    units = system_path(UNITS)
+    if not units.is_dir():
         yield
         return
     descriptor = os.open(units, os.O_RDONLY)
@@ -65,7 +66,8 @@ def make_user() -> tuple[int, int]:
     if user_ids() is None:
         group = ("--gid", USER) if ask("getent", "group", USER) else ("--user-group",)
         _run("useradd", "--system", *group, "--home-dir", "/nonexistent", "--shell", "/usr/sbin/nologin", USER)
-    if (ids := user_ids()) is None or ids[0] == 0:
+    ids = user_ids()
+    if ids is None or ids[0] == 0:
         raise CommandError(f"the user {USER} must exist and must not be root; check it with: getent passwd {USER}")
     return ids
 
@@ -93,7 +95,8 @@ def existing_unit() -> Path | None:
 
 def install_unit(folder: Path, url: str) -> None:
     """Writes the unit and the rule for needrestart, unless they exist. The operator may have changed them."""
-    if not os.path.lexists(rule := system_path(NEEDRESTART)):
+    rule = system_path(NEEDRESTART)
+    if not os.path.lexists(rule):
         for each in (rule.parents[1], rule.parent):
             each.mkdir(mode=0o755, exist_ok=True)
         write_private_text(rule, f"# Restart one gitquorum node at a time, by hand.\n{NO_RESTART}\n", 0o644)

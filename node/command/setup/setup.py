@@ -84,7 +84,8 @@ def _plan(home: MachineNode, given: SetupOptions) -> Plan | None:
     service.check_root()
     shared = saved_keys(given.restore)
     with as_owner_of(home.folder), suppress(CommandError, ValueError):
-        if settings := former.settings_of(home.folder):
+        settings = former.settings_of(home.folder)
+        if settings:
             given = replace(given, url=given.url or folder.own_node(settings.parent).url)
             shared = shared or shared_by(settings)
     return plan_of(given, shared)
@@ -152,7 +153,8 @@ def _checked(place: Path, plan: Plan, output: Output, had_node: bool) -> list[Ch
         say(f"{each.state.replace('problem', 'PROBLEM'):<8}{each.check}: {each.detail}")
         if each.fix:
             say(f"{'':<8}fix: {each.fix}")
-    if failed := list(dict.fromkeys(each.check for each in checks if each.state == "problem")):
+    failed = list(dict.fromkeys(each.check for each in checks if each.state == "problem"))
+    if failed:
         output.result({"checks": [asdict(each) for each in checks]})
         raise CommandError(f"nothing was changed, because these checks failed: {', '.join(failed)}")
     return checks

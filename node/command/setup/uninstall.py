@@ -55,7 +55,8 @@ def uninstall(
                 _purge(home.folder)
         output.result({"done": yes, "purged": yes and purge, "steps": steps}, "\n".join(lines))
         if yes:
-            if (link := system_path(LINK)).is_symlink() and link.resolve().is_relative_to(program.resolve()):
+            link = system_path(LINK)
+            if link.is_symlink() and link.resolve().is_relative_to(program.resolve()):
                 link.unlink()
             if program.exists():
                 shutil.rmtree(program)

@@ -36,7 +36,8 @@ def wait_for_node(home: Home, node: ClusterNode, output: Output, sources: Sequen
     with output.waiting("waiting for the copies of the repositories …"):
         if _wait(node, lambda: _moves(node), COPIES_S, output):
             notes.append("repositories are still being copied; follow them with: gitquorum node list --watch")
-    if reason := _wait(node, lambda: _why_no_broker(node), BROKER_S, output):
+    reason = _wait(node, lambda: _why_no_broker(node), BROKER_S, output)
+    if reason:
         notes.append(f"{reason}; the node votes over HTTP meanwhile. For a fix, run: gitquorum doctor")
     return notes
 
@@ -47,7 +48,8 @@ def wait_until_ready(home: Home, node: ClusterNode, output: Output) -> None:
 
 def _require(node: ClusterNode, obstacle: Callable[[], str], output: Output) -> None:
     with output.waiting(f"waiting for {node.id} to serve …"):
-        if reason := _wait(node, obstacle, JOIN_TIMEOUT_S, output):
+        reason = _wait(node, obstacle, JOIN_TIMEOUT_S, output)
+        if reason:
             raise CommandError(
                 f"{node.id} is not ready after {JOIN_TIMEOUT_S:.0f} s: {reason.rstrip('.')}. For a fix, run: gitquorum "
                 f"doctor. Its log: {service.LOG}. The node keeps trying; to wait again, run: gitquorum setup",
@@ -104,9 +106,11 @@ def _wait(node: ClusterNode, obstacle: Callable[[], str], timeout_s: float, outp
 
 def _why_not_active(home: Home, node: ClusterNode) -> str:
     """Prefers a peer's explanation, because a node that the others cannot reach does not know why nothing happens."""
-    if silence := why_not_ready(node, "/livez"):
+    silence = why_not_ready(node, "/livez")
+    if silence:
         return f"{node.id} has not started yet ({silence})"
-    if not (reason := why_not_ready(node) or _why_joining(node.url, node.id)):
+    reason = why_not_ready(node) or _why_joining(node.url, node.id)
+    if not reason:
         return ""
     for peer in home.load().nodes:
         with suppress(CommandError):

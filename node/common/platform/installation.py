@@ -94,4 +94,5 @@ def _editor(path: str) -> str:
 
 def helm_release(host: str) -> str:
     """Returns NAMESPACE/RELEASE, as ``init --helm`` takes it, or an empty string if the host is no pod of the chart."""
-    return f"{found[3]}/{found[2]}" if (found := _POD.fullmatch(host)) else ""
+    found = _POD.fullmatch(host)
+    return f"{found[3]}/{found[2]}" if found else ""

@@ -11,7 +11,8 @@ _URL = re.compile(r"(?:[a-z][a-z0-9+.-]*://(?:[^/]*@)?([^/]*?)(?::[0-9]*)?(?=/)|
 
 def source_digest(location: str) -> str:
     """Ignores credentials, the protocol, the port and ``.git``, so that one source has one digest over HTTP and SSH."""
-    if found := _URL.fullmatch(location if location.startswith("file:") else location.lower()):
+    found = _URL.fullmatch(location if location.startswith("file:") else location.lower())
+    if found:
         location = f"{found[1] or found[2] or ''}/{found[3].lstrip('/')}"
     plain = location.rstrip("/").removesuffix(".git").rstrip("/")
     return sha256(plain.encode(errors="surrogateescape")).hexdigest()[:32]

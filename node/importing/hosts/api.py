@@ -125,7 +125,8 @@ class SourceApi:
         seen = {first.url}
         while page.status == 200:
             yield from page.decoded(list[shape], f"a list of {what}")  # type: ignore[valid-type]
-            if (link := next_page(", ".join(page.headers.get_all("Link", [])))) is None:
+            link = next_page(", ".join(page.headers.get_all("Link", [])))
+            if link is None:
                 return
             url = f"{first.url.partition('?')[0]}?{link.partition('?')[2]}"
             if url in seen or len(seen) == PAGES_MAX:
@@ -158,7 +159,8 @@ class SourceApi:
             except Interrupted as error:
                 problem, wait_s = str(error), AFTER_ERROR.after_failures(tried + 1)
             else:
-                if (asked_s := wait_for(response, tried)) is None or (is_final and is_final(response)):
+                asked_s = wait_for(response, tried)
+                if asked_s is None or (is_final and is_final(response)):
                     return response
                 problem = str(response.refusal())
                 wait_s = asked_s
@@ -179,10 +181,12 @@ def wait_for(response: Response, tried: int) -> float | None:
     is_error = response.status == 408 or (response.status >= 500 and response.status != 501)
     if not (is_error or response.status in (403, 429)):
         return None
-    if (after := headers.get("Retry-After", "")).isdecimal():
+    after = headers.get("Retry-After", "")
+    if after.isdecimal():
         return float(after)
     now = _time_of(headers.get("Date", "")) or time.time()  # rate limits expire according to the server's clock
-    if retry_at := _time_of(after):
+    retry_at = _time_of(after)
+    if retry_at:
         return max(retry_at - now, 0) + 1
     for prefix in ("X-RateLimit", "RateLimit"):  # GitHub uses the first prefix, and GitLab uses the second
         if headers.get(f"{prefix}-Remaining") == "0" and (reset_at := headers.get(f"{prefix}-Reset", "")).isdecimal():
@@ -234,7 +238,8 @@ def opened(url: str, headers: Mapping[str, str]) -> HTTPResponse:
 def read(url: str, response: HTTPResponse, bytes_max: int) -> bytes:
     """Reads ``bytes_max`` bytes, or fewer at the end of the body."""
     with _network_errors(url):
-        if len(body := response.read(bytes_max)) < bytes_max and response.length:
+        body = response.read(bytes_max)
+        if len(body) < bytes_max and response.length:
             raise IncompleteRead(body, response.length)
     return body
 

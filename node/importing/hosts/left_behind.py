@@ -48,10 +48,12 @@ def _total(api: SourceApi, url: str) -> int | None:
     """Returns the length of a list that has one item per page. GitLab omits the total above 10,000, and GitHub names no last
     page of a list that uses cursors."""
     try:
-        if (found := api.get(url)).status != 200:
+        found = api.get(url)
+        if found.status != 200:
             return None
         links = ", ".join(found.headers.get_all("Link", []))
-        if (total := found.headers.get("X-Total-Count") or found.headers.get("X-Total") or "").isdecimal():
+        total = found.headers.get("X-Total-Count") or found.headers.get("X-Total") or ""
+        if total.isdecimal():
             return int(total)
         if last := re.search(r'[?&]page=(\d{1,12})[^>]*>;\s*rel="last"', links):
             return int(last[1])

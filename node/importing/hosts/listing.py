@@ -67,7 +67,8 @@ def hosts_for(source: str) -> list[Host]:
     path = [each for each in parts.path.split("/") if each]
     if not 0 < len(path) <= SEGMENTS_MAX or source.startswith(("/", ".")):
         raise usage
-    if (domain := parts.netloc.removeprefix("www.")) == "github.com" or domain.endswith(".ghe.com"):
+    domain = parts.netloc.removeprefix("www.")
+    if domain == "github.com" or domain.endswith(".ghe.com"):
         if len(path) > 1 and path[0] != "orgs":
             raise usage
         return [Host(GITHUB, f"https://{domain}", f"https://api.{domain}", unquote(path[len(path) > 1]))]
@@ -97,7 +98,8 @@ def find(api: SourceApi, hosts: list[Host], reporter: Reporter) -> tuple[Host, l
             found += _private_on_github(api, host, reporter)
         own = {each.path: each for each in found if each.path.lower().startswith(f"{host.owner.lower()}/")}
         return host, [own[path] for path in sorted(own)]
-    if refusal := next((each for each in failures if each.status in (401, 403)), None):
+    refusal = next((each for each in failures if each.status in (401, 403)), None)
+    if refusal:
         advice = f"check the token in {TOKEN_VARIABLE}" if api.token else f"put a token into {TOKEN_VARIABLE}"
         raise CommandError(f"{refusal.url.partition('?')[0]} returned {refusal.reason}; {advice}")
     problem = f"no GitHub, Gitea or GitLab at {hosts[0].web} lists the owner {hosts[0].owner}: {failures[0].reason}"
@@ -107,7 +109,8 @@ def find(api: SourceApi, hosts: list[Host], reporter: Reporter) -> tuple[Host, l
 def _private_on_github(api: SourceApi, host: Host, reporter: Reporter) -> Iterator[HostedRepository]:
     """Lists a GitHub user's private repositories. GitHub shows them only in the list for the authenticated user."""
     query = "per_page=100&sort=created&direction=asc&visibility=private&affiliation=owner,collaborator"
-    if (first := api.get(f"{host.api}/user/repos?{query}")).status == 403:  # an app's token belongs to no account
+    first = api.get(f"{host.api}/user/repos?{query}")
+    if first.status == 403:  # an app's token belongs to no account
         reporter.warning(f"only public repositories are imported, because the list of private ones answers {first.reason}")
     else:
         yield from api.items(first, HostedRepository, "repositories")

@@ -165,7 +165,8 @@ class Mover:
             move.notes.append(f"the source lacks {_some(only_here)}")
         if differing and not move.problem:
             move.fail(f"{_some(differing)} changed during the import; run the command with --update", "differs")
-        if copier := self._copiers.pop(move.name, None):
+        copier = self._copiers.pop(move.name, None)
+        if copier:
             if self.with_settings:
                 move.comparison["topics"] = topics.compare(self._url, self._host, self._api, move)
             move.comparison |= copier.compare()

@@ -39,7 +39,8 @@ class OwnerOutcome:
 
     def check(self) -> None:
         """Raises ``CommandError`` unless every repository was imported and compared."""
-        if codes := [move.code for move in self.moves if move.code]:
+        codes = [move.code for move in self.moves if move.code]
+        if codes:
             total = counted(len(self.moves), "repository", "repositories")
             raise CommandError(
                 f"the import is incomplete for {len(codes):,} of {total}; run the command again "

@@ -101,5 +101,6 @@ def check_names(moves: Iterable[Move]) -> None:
             move.refuse(str(error))
     for namesakes in by_name.values():
         for move in namesakes:
-            if others := [each.hosted.path for each in namesakes if each is not move and (move.wiki_of or not each.wiki_of)]:
+            others = [each.hosted.path for each in namesakes if each is not move and (move.wiki_of or not each.wiki_of)]
+            if others:
                 move.refuse(f"{', '.join(others)} would get the same name")

@@ -57,9 +57,11 @@ def explain_empty(move: Move) -> None:
 
 def wiki_of(move: Move, naming: Naming, api: SourceApi) -> list[Move]:
     """Returns the repository's wiki, unless it has no page. A wiki that cannot be read is returned as failed."""
-    if (hosted := move.hosted.wiki) is None or move.code:
+    hosted = move.hosted.wiki
+    if hosted is None or move.code:
         return []
-    if (wiki := naming.move(hosted, move)).result == "excluded":
+    wiki = naming.move(hosted, move)
+    if wiki.result == "excluded":
         return [wiki]
     is_gitea = naming.host.product == GITEA
     pages = f"{naming.host.api_url(move.hosted.path)}/wiki/pages?limit=2"

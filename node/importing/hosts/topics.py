@@ -32,15 +32,19 @@ def copy(url: str, host: Host, api: SourceApi, move: Move, reporter: Reporter, *
     there = _at_source(host, api, move)
     here = _here(url, move)
     wanted = _storable(there)
-    if changed := [f"{topic} → {_valid(topic)}" for topic in there if _valid(topic) in wanted and _valid(topic) != topic]:
+    changed = [f"{topic} → {_valid(topic)}" for topic in there if _valid(topic) in wanted and _valid(topic) != topic]
+    if changed:
         move.notes.append(f"changed topics: {', '.join(changed)}")
-    if dropped := [topic for topic in there if _valid(topic) not in wanted]:
+    dropped = [topic for topic in there if _valid(topic) not in wanted]
+    if dropped:
         move.notes.append(f"left out: topics that are invalid here or exceed the limit of {TOPICS_MAX}: {', '.join(dropped)}")
         move.left_behind["topics"] = len(dropped)
-    if (new := set(wanted) if prune else {*wanted, *here}) == here:
+    new = set(wanted) if prune else {*wanted, *here}
+    if new == here:
         return False
     level = get(url, path_of(repository_name(move.name))).require(move.name, Repository).get("limits", {}).get("level", LOWEST)
-    if refusal := Feature.GITHUB_SETTINGS.refusal("a topic", level):
+    refusal = Feature.GITHUB_SETTINGS.refusal("a topic", level)
+    if refusal:
         move.fail(refusal)
     elif len(new) > TOPICS_MAX:
         move.fail(f"both sides together have more than {TOPICS_MAX} topics; replace them with --update --prune", "differs")
@@ -62,9 +66,11 @@ def _deleting(topics: set[str]) -> list[str]:
 def compare(url: str, host: Host, api: SourceApi, move: Move) -> dict[str, Any]:
     there = set(_storable(_at_source(host, api, move)))
     here = _here(url, move)
-    if only_here := sorted(here - there):
+    only_here = sorted(here - there)
+    if only_here:
         move.notes.append(f"the source lacks the topics {', '.join(only_here)}")
-    if (missing := sorted(there - here)) and not move.problem:
+    missing = sorted(there - here)
+    if missing and not move.problem:
         move.fail("its topics changed during the import; run the command with --update", "differs")
     return {"source": len(there), "equal": len(there & here), "differing": missing, "only_here": only_here}
 
@@ -73,7 +79,8 @@ def _at_source(host: Host, api: SourceApi, move: Move) -> tuple[str, ...]:
     if move.hosted.topics is not None or host.product != GITEA:
         return move.hosted.topics or move.hosted.tag_list or ()
     # Older versions of Gitea omit the topics from the list.
-    if (found := api.get(f"{host.api_url(move.hosted.path)}/topics")).status not in (200, 404):
+    found = api.get(f"{host.api_url(move.hosted.path)}/topics")
+    if found.status not in (200, 404):
         raise found.refusal()
     return (found.status == 200 and found.decoded(_Topics, "a list of topics").topics) or ()
 

@@ -29,7 +29,8 @@ def find(url: str, naming: Naming, moves: Sequence[Move]) -> list[Move]:
     for name in (each["repo_id"] for each in each_listed(url, owner=naming.owner.lower())):
         if name.lower() not in known and name.lower() not in excluded:
             paths = {naming.host.clone_url(path): path for path in _paths(naming.host, name.partition("/")[2])}
-            if source := came_from(url, repository_name(name), paths):
+            source = came_from(url, repository_name(name), paths)
+            if source:
                 found.append(naming.move(HostedRepository(paths[source])))
     return found
 

@@ -39,7 +39,8 @@ class Bitmaps:
         """Whether the bitmap is missing, refers to a replaced pack, or covers too few objects. Raises ``NodeError``."""
         least = self._env.config.bitmap_objects * index_entry_bytes(register.object_format)
         total = sum(each.pack.index_size_bytes for each in register.packs.values())
-        if not (repacker := self._store.repacker) or not least or total < least or not register.refs:
+        repacker = self._store.repacker
+        if not repacker or not least or total < least or not register.refs:
             return False
         if self._env.clock.now() < self._again_at.get(register.repository, 0.0):
             return False
@@ -50,7 +51,8 @@ class Bitmaps:
 
     def interrupt(self, repository: RepoId) -> None:
         """Interrupts ``make`` if it is running for this repository."""
-        if (limit := self._making.get(repository)) is not None and not limit.expired():
+        limit = self._making.get(repository)
+        if limit is not None and not limit.expired():
             limit.reschedule(0)
 
     async def make(self, register: Register, within_s: float | None) -> bool:

@@ -89,7 +89,8 @@ class GarbageCollector:
         roots = await self._roots(register)
         size_before = sum(map(size_of, packs))
         count = len(packs)
-        if in_pieces := size_before > repack.PIECE_BYTES and self._storage.journal.levels.current.allows(Feature.GC_IN_PIECES):
+        in_pieces = size_before > repack.PIECE_BYTES and self._storage.journal.levels.current.allows(Feature.GC_IN_PIECES)
+        if in_pieces:
             register = await self._reuse_packs(register, roots)
             *groups, packs = in_groups(_marked(register))
             for group in groups:

@@ -62,7 +62,8 @@ class ObsoletePackRemoval:
         replica = await self._replicas.get(repository)
         if not await replica.write_out(patient=True):  # wait, or this round would miss a half-written repack
             raise RemovalDeferred("the repository's latest changes are not written to disk yet")
-        if not (before := replica.disk_register).exists:
+        before = replica.disk_register
+        if not before.exists:
             return None
         began_at = self._clock.now()
         files = await self._obsolete_packs.survey(before.name)
@@ -75,9 +76,8 @@ class ObsoletePackRemoval:
         ages_s = {**files.hidden_s, **{name: min(files.hidden_s[name], began_at - at) for name, at in hidden_at.items()}}
         hidden_s = {name: age_s for name, age_s in ages_s.items() if name not in needed}
         delete = {name for name, age_s in hidden_s.items() if age_s >= self._keep_s}
-        if bitmap_due := await self.bitmaps.due(
-            register
-        ):  # renew the bitmap first, because removing obsolete packs also removes the bitmap that covers them (K5)
+        bitmap_due = await self.bitmaps.due(register)
+        if bitmap_due:  # renew the bitmap first, because removing obsolete packs also removes the bitmap that covers them (K5)
             await self._durable(register)
             if not (urgent() or delete or self.bitmaps.busy):
                 bitmap_due = not await self.bitmaps.make(register, self._time_for_bitmap_s(repository, hidden_s.values()))
@@ -113,7 +113,8 @@ class ObsoletePackRemoval:
             await replica.sync(SYNC_S)
         if replica.synced < register.position.version:
             raise RemovalDeferred(f"version {register.position.version} is not synced to disk yet")
-        if absent := await self._storage.store.checker.verify_presence(register.name, register.needs(0).packs):
+        absent = await self._storage.store.checker.verify_presence(register.name, register.needs(0).packs)
+        if absent:
             self._storage.damage_signs.add(register, absent[0].detail)
             raise RemovalDeferred(absent[0].detail)
 

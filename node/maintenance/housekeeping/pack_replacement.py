@@ -139,9 +139,10 @@ class PackReplacement:
         try:
             await store.missing(needs)  # pins the staged pack, so that other writes cannot evict it while peers verify
             current = (await self._replicas.get(register.repository)).register  # the voters may have changed meanwhile (P15)
-            if problem := await self._distributor.on_peers(
+            problem = await self._distributor.on_peers(
                 current, (pack,), lambda _: None, replaces=replaces, version=version, marked=marked, parent=parent, part=part
-            ):
+            )
+            if problem:
                 raise NotReplaced(problem)
             if checked is not None:
                 await checked()
@@ -181,7 +182,8 @@ class PackReplacement:
         making = self._making_in(message.repository)
         if making and message.marked >= making.marked and not making.replaces.isdisjoint(message.replaces):
             making.interrupt(f"{sender} finished first")  # otherwise the check would wait for an unneeded pack
-        if problem := await self._flaw(sender, message, check):
+        problem = await self._flaw(sender, message, check)
+        if problem:
             await self._storage.store.discard(Needs(message.repository, ORIGIN, message.packs))
         return problem
 

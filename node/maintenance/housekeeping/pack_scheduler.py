@@ -174,7 +174,8 @@ class PackScheduler:
             return
         packs = _repackable(register)
         now = chosen(packs, self._thresholds, quiet=False)
-        if not (ever := now or chosen(packs, self._thresholds, quiet=True)):
+        ever = now or chosen(packs, self._thresholds, quiet=True)
+        if not ever:
             self._plans.pop(register.repository, None)
             return
         mine = move.mine if move.filled is None else move.filled
@@ -214,7 +215,8 @@ class PackScheduler:
 
     async def _plan_removal(self, move: DirtyEntry, removal: ObsoletePackRemoval) -> None:
         with suppress(NodeError):  # damage is reported by the component that checked the folder
-            if not (register := move.register).exists:
+            register = move.register
+            if not register.exists:
                 return
             if move.collected:
                 removal.bitmaps.interrupt(register.repository)

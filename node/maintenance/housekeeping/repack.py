@@ -38,7 +38,8 @@ class RepackJob:
         log.info("packs joined", repository=register.repository, **about)
 
     async def check(self, on_disk: Register, message: Stage) -> None:
-        if gone := [name for name in message.replaces if name not in on_disk.packs]:
+        gone = [name for name in message.replaces if name not in on_disk.packs]
+        if gone:
             raise NotReplaced(f"{gone[0]} is no longer in this repository")
         replaced = [on_disk.packs[name].pack for name in message.replaces]
         await self._replacing.repacker.check(on_disk.name, message.packs[0], replaced)

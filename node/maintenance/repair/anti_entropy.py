@@ -166,7 +166,8 @@ class AntiEntropy:
         if theirs is None and self._nodes.from_list:  # this node may have missed a handover
             status = await self._peers.request(peer, Query(difference.repository), timeout_s=QUERY_TIMEOUT_S)
             replica = await self._replicas.get(difference.repository)
-            if later := moved(replica.voters, status):
+            later = moved(replica.voters, status)
+            if later:
                 replica.follow(later)
         if theirs is None or (mine is not None and mine.version > theirs.version):
             return  # the peer detects the difference in its own comparison

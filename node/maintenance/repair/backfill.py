@@ -116,7 +116,8 @@ async def fill(env: Environment, storage: Storage, cluster: ClusterView, reposit
     while skipped := await journal.skipped(repository):
         storage.fence.check()
         began_at = env.clock.now()
-        if not (found := await journal.history(repository, skipped.stop - 1, 1)):
+        found = await journal.history(repository, skipped.stop - 1, 1)
+        if not found:
             return  # the copy was deleted meanwhile
         (above,) = found
         version = above.change.base.version

@@ -134,7 +134,8 @@ class FileRepair:
             if not page.entries:
                 continue
             right = (inline for inline in page.packs if inline.sha256 in missing and matches(inline, missing[inline.sha256]))
-            if found := [(missing.pop(inline.sha256), inline) for inline in right]:
+            found = [(missing.pop(inline.sha256), inline) for inline in right]
+            if found:
                 async with self._undeleted(register) as now:
                     await self._storage.store.repairer.restore_small(
                         register.name, [it for it in found if it[0].name in now.packs]

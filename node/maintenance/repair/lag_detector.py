@@ -114,11 +114,8 @@ class LagDetector:
 
     def _forget_caught_up(self) -> None:
         for repository, (version, _) in list(self._late.items()):
-            if (
-                (replica := self._replicas.peek(repository)) is None
-                or replica.applied >= version
-                or replica.departed_after(version)
-            ):
+            replica = self._replicas.peek(repository)
+            if replica is None or replica.applied >= version or replica.departed_after(version):
                 del self._late[repository]
 
     async def _keep(self, peer: NodeId, seen: _Seen, bookmark: Bookmark) -> None:

@@ -33,7 +33,8 @@ async def _scan_folder(config: Config, storage: Storage, catalog: Catalog, repli
         return
     key = RepositoryName.parse(name).key
     if not orphaned(name, (await storage.journal.load(key, config.voters)).register):
-        if removed := await storage.store.cleanup.tidy(name, at_start=False):
+        removed = await storage.store.cleanup.tidy(name, at_start=False)
+        if removed:
             log.info("leftovers removed", repository=name, swept=dict(removed))
         return
     try:

@@ -141,7 +141,8 @@ class LfsReconciler:
         if gone and rescue:
             log.warning("large files kept aside", count=gone)
         lacking = await self._store.lacking(listed)
-        if (new := [file for file in lacking if file not in copies.wanted]) and self._gaps.admits():
+        new = [file for file in lacking if file not in copies.wanted]
+        if new and self._gaps.admits():
             log.info("large files lacking", count=len(new), file=new[0].sha256)
         return copies.want(lacking), young
 
@@ -157,7 +158,8 @@ class LfsReconciler:
             while fresh := list(islice((file for file in copies.wanted if file not in copies.lost), FETCHES_PAGE)):
                 await self._fetch(fresh)
                 pause_s = 0.0
-            if again := list(islice(copies.wanted, FETCHES_PAGE)):
+            again = list(islice(copies.wanted, FETCHES_PAGE))
+            if again:
                 await self._fetch(again)
             pause_s = RETRY.after(pause_s)
             if self._beyond and len(copies.wanted) == len(copies.lost):
@@ -192,7 +194,8 @@ class LfsReconciler:
         done = -1
         await self._any.wait()
         while True:
-            if (turn := int(self._env.clock.wall_ms() / 1000 / SCRUB_S)) != done and not self._storage.fence.refusal:
+            turn = int(self._env.clock.wall_ms() / 1000 / SCRUB_S)
+            if turn != done and not self._storage.fence.refusal:
                 with suppress(NodeError):  # these errors are reported elsewhere, as explained in ``compare``
                     for file in (await self._storage.journal.integrity.named_files(f"{turn % 256:02x}")).listed:
                         await self._read(file, self._slowly)
@@ -206,7 +209,8 @@ class LfsReconciler:
         files = [each.file for each in register.files.values() if not each.file.upload]
         for file in files:
             await self._read(file, spend)
-        if not (lacking := await self._store.lacking(files)):
+        lacking = await self._store.lacking(files)
+        if not lacking:
             return None
         copies.want(lacking)
         lost = [file for file in lacking if await copies.fetch(file)]

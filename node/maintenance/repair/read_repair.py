@@ -187,7 +187,8 @@ class ReadRepair:
 
     async def settled(self, repository: RepoId) -> None:
         """Waits briefly for a check started by ``doubt``, so that a client does not get the same broken response again."""
-        if checks := [check for kind in (self._disk, self._client) if (check := self._checks.get((repository, kind)))]:
+        checks = [check for kind in (self._disk, self._client) if (check := self._checks.get((repository, kind)))]
+        if checks:
             await asyncio.wait(checks, timeout=DOUBT_S)
 
     def _worth_it(self, repository: RepoId, pauses: Pauses) -> bool:
@@ -230,7 +231,8 @@ class ReadRepair:
                 await asyncio.wait([check], timeout=ROUTINE_S)
                 if not (check.done() or self._scrub.repairing(repository)):
                     return
-            if (examined := await asyncio.shield(check)) is None:
+            examined = await asyncio.shield(check)
+            if examined is None:
                 return  # the check had no result; git will report any damage
             problem, damaged = examined
             if problem:

@@ -211,7 +211,8 @@ class Repair:
         actions: list[str],
         known: SetAside | None,
     ) -> None:
-        if amnesia := next((damage for damage in damages if damage.part in AMNESIA), None):
+        amnesia = next((damage for damage in damages if damage.part in AMNESIA), None)
+        if amnesia:
             log.error("acceptor record lost", reason=str(amnesia))
             self._membership.lose(str(amnesia), self._rebuild if amnesia.part is DamagedPart.DATABASE else None)
             raise Unrepaired(f"{amnesia}; this node has lost its voting state and has to rejoin")

@@ -87,7 +87,8 @@ class ReplicaChecker:
             return list(found)
         store = self._storage.store
         broken = await self._broken(register, self.pace.spend)
-        if not (now := await self.register(repository)).position.version:
+        now = await self.register(repository)
+        if not now.position.version:
             return []  # the repository has moved to other nodes meanwhile
         if now.deleted_at_version != register.deleted_at_version:
             raise NotChecked(f"{repository} was deleted during the check")
@@ -173,7 +174,8 @@ class ReplicaChecker:
             gone = {finding.pack for finding in absent}
             to_read = [pack for pack in packs if (named is None or pack.name in named) and pack not in gone]
             for pack in await self._verify_small(register, to_read, spend):
-                if (wrong := await store.checker.verify_pack(register.name, pack, spend)) is not None:
+                wrong = await store.checker.verify_pack(register.name, pack, spend)
+                if wrong is not None:
                     broken.append(wrong)
         now = await self.register(register.repository) if broken else register
         if now.deleted_at_version != register.deleted_at_version:

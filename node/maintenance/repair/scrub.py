@@ -408,7 +408,8 @@ class Scrub:
 
     async def _large_files(self, repository: RepoId) -> None:
         """Verifies the repository's large files. The reconciler retries failed downloads by itself."""
-        if report := await self._files.verify(await self._checker.register(repository), self._checker.pace.spend):
+        report = await self._files.verify(await self._checker.register(repository), self._checker.pace.spend)
+        if report:
             self._count(report)
 
     def _clean(self, repository: RepoId) -> None:

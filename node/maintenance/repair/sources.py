@@ -51,7 +51,8 @@ async def voters_at(journal: Journal, cluster: ClusterView, repository: RepoId, 
     if current is not None and not current.number:
         return current
     while entries := await journal.history(repository, version, HISTORY_PAGE):
-        if handover := next(filter(None, (entry.change.handover for entry in entries)), None):
+        handover = next(filter(None, (entry.change.handover for entry in entries)), None)
+        if handover:
             return handover.old
         version += len(entries)
     return current or await _voters_of_peers(cluster, repository)
@@ -61,7 +62,8 @@ async def _voters_of_peers(cluster: ClusterView, repository: RepoId) -> VoterSet
     """Asks the peers for the voter set. If their answer is outdated, a repair may lose certificates, but never history."""
     for peer in history_sources(cluster, repository) if cluster.nodes.from_list else ():
         with suppress(TransportError):
-            if voters := (await cluster.peers.request(peer, Query(repository), timeout_s=QUERY_TIMEOUT_S)).in_force:
+            voters = (await cluster.peers.request(peer, Query(repository), timeout_s=QUERY_TIMEOUT_S)).in_force
+            if voters:
                 return voters
     return await cluster.catalog.first_voters(repository) or cluster.nodes.founders
 

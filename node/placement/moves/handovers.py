@@ -58,7 +58,8 @@ class Handovers:
             for peer in set(self._cluster.catalog.wanted(repository)) & self._cluster.peers.others:
                 with suppress(TransportError):
                     status = await self._cluster.peers.request(peer, Query(repository), timeout_s=REQUEST_TIMEOUT_S)
-                    if later := moved(replica.voters, status):
+                    later = moved(replica.voters, status)
+                    if later:
                         replica.follow(later)
             raise
         return replica
@@ -129,7 +130,8 @@ class Handovers:
             return True
         if self.in_use(repository) or replica.readers or replica.has_clients:
             return False
-        if dropped := await self._replicas.drop(repository, Moved(register.position, voters)):
+        dropped = await self._replicas.drop(repository, Moved(register.position, voters))
+        if dropped:
             log.info("replaced copy deleted", repository=repository, voters=list(voters.nodes))
         return dropped
 

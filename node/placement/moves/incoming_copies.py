@@ -77,7 +77,8 @@ class IncomingCopies:
 
     async def _check_thoroughly(self, replica: ReplicaHost, lost: Lost) -> str:
         """Also checks old history and the files on disk, because another node may delete its copy if the check passes (P13)."""
-        if (skipped := await self._storage.journal.skipped(replica.repository)) and skipped.start < lost.versions[0]:
+        skipped = await self._storage.journal.skipped(replica.repository)
+        if skipped and skipped.start < lost.versions[0]:
             return "it lacks old history that the replaced copy has"
         if not await replica.write_out():
             return "its files are not written yet"

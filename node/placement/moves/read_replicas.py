@@ -73,7 +73,8 @@ class ReadReplicas:
         Returns true if at least one voter of every repository answered."""
         found = await self._cluster.locator.find_all([each.repository for each in copies])
         for each in copies:
-            if (location := found.get(each.repository)) and location.position.version > each.position.version:
+            location = found.get(each.repository)
+            if location and location.position.version > each.position.version:
                 replica = await self._replicas.get(each.repository)
                 replica.catch_up(location.position.version, location.voters.others(self._config.me), location.position)
         return len(found) == len(copies)

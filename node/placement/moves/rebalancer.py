@@ -275,7 +275,8 @@ class Rebalancer:
         if live[0] == me:
             tally.incoming.update(node for node in wanted if node not in voters.nodes)
         rank = live.index(me)
-        if step := view.step(repository, voters, wanted):
+        step = view.step(repository, voters, wanted)
+        if step:
             optional = step.urgency is Urgency.BALANCE and len(live) == len(voters.nodes)
             due_at = self._listed_at + rank * (OPTIONAL_STEP_IN_S if optional else STEP_IN_S)
             self._plan(job._replace(urgency=step.urgency, rank=rank, optional=optional), due_at, tally)
@@ -311,9 +312,11 @@ class Rebalancer:
         clock = self._env.clock
         transfers = self._transfers
         while True:
-            paused = (pause_s := self._balance_at - clock.now()) > 0 and transfers.clients_wait()
+            pause_s = self._balance_at - clock.now()
+            paused = pause_s > 0 and transfers.clients_wait()
             free = (each for each in self._queue if each.family not in self._working and not (paused and each.optional))
-            if (job := next(free, None)) is None:
+            job = next(free, None)
+            if job is None:
                 self._queued.clear()
                 with suppress(TimeoutError):
                     async with asyncio.timeout(min(pause_s, PASS_S) if paused else None):

@@ -164,7 +164,8 @@ def _fit(register: Register, draft: Draft, pending: Pending, batch: Batch) -> Re
     if asked.after not in (None, register.deleted_at_version):
         batch.rejected.append((pending, "the repository was deleted and created again meanwhile: push again"))
         return None
-    if reason := register.refuses_format(asked.request):
+    reason = register.refuses_format(asked.request)
+    if reason:
         batch.rejected.append((pending, reason))
         return None
     is_outdated = asked.request.marked != register.marked or asked.request.dropped != register.dropped
@@ -202,6 +203,7 @@ def _sift(draft: Draft, request: Request, judged_head: RefName | None) -> tuple[
         else:
             trial.apply(update)
             fitting.append(update)
-    if reason := trial.refuses_head(request.head):
+    reason = trial.refuses_head(request.head)
+    if reason:
         refused.append((HEAD, reason))
     return fitting, refused

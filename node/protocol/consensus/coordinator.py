@@ -219,7 +219,8 @@ class Coordinator:
     def waits_for(self, txn: TxnId) -> str:
         """Describes what a request is waiting for, for its client."""
         proposal = self._proposal
-        if owner := self._delegations.owner_of(txn):
+        owner = self._delegations.owner_of(txn)
+        if owner:
             return f"{owner}, which is coordinating this repository"
         if self.state in _BETWEEN_CLAIMS:
             return "another node's change to this repository"
@@ -342,7 +343,8 @@ class Coordinator:
         batch, refusals = self._clients.next_batch(self.register, now)
         self._out += refusals
         if batch.change is not None:
-            if (handover := batch.change.requests[0].handover) and not self._ready(batch.included[0], handover.new, now):
+            handover = batch.change.requests[0].handover
+            if handover and not self._ready(batch.included[0], handover.new, now):
                 return
             deadline_at = min(pending.submitted.deadline_at for pending in batch.included)
             write_first = any(each.writes_first(self.me) for each in batch.included)
@@ -431,7 +433,8 @@ class Coordinator:
         """Catch up to the highest version that the promises report as committed. Then examine their accepted records (C3)."""
         highest = self._promises.highest()
         here = self.register.position
-        if clash := self._promises.clash(here):
+        clash = self._promises.clash(here)
+        if clash:
             self._alarm(f"a voter stands at {clash}, this node at {here}")
         elif highest.version > here.version:
             self._learn_to = highest.version

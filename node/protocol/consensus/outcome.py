@@ -90,7 +90,8 @@ class Outcome:
         if isinstance(self.reason, Sentence):
             object.__setattr__(self, "reason_code", self.reason.reason.value)
             object.__setattr__(self, "reason", str(self.reason))
-        if codes := {ref: text.reason.value for ref, text in self.rejections if isinstance(text, Sentence)}:
+        codes = {ref: text.reason.value for ref, text in self.rejections if isinstance(text, Sentence)}
+        if codes:
             object.__setattr__(self, "ref_codes", tuple((dict(self.ref_codes or ()) | codes).items()))
             object.__setattr__(self, "rejections", tuple((ref, str(text)) for ref, text in self.rejections))
 
@@ -98,7 +99,8 @@ class Outcome:
         """Adds the codes that are missing because an older node has sent the outcome."""
 
         def coded(text: str) -> str:
-            return reason.worded(text) if (reason := received(None, text)) else text
+            reason = received(None, text)
+            return reason.worded(text) if reason else text
 
         if self.reason_code or self.ref_codes:
             return self

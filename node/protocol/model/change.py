@@ -275,7 +275,8 @@ class Change(_Remembered):
 
     def voters_before(self, after: VoterSet) -> VoterSet:
         """Returns the voter set that decided this change. ``after`` is the voter set in force after the change (P12)."""
-        return handover.old if (handover := self.handover) else after
+        handover = self.handover
+        return handover.old if handover else after
 
     @property
     def position(self) -> Position:

@@ -52,7 +52,8 @@ def conflict_ref(region: str, ref: str, oid: Oid) -> RefName:
 
 def conflict_refs(region: str, ref: str, oid: Oid) -> Iterator[RefName]:
     """Yields possible ref names for the value that lost a conflict, best first. The last name is always usable."""
-    if len((name := conflict_ref(region, ref, oid)).encode()) <= REF_NAME_LENGTH_MAX:
+    name = conflict_ref(region, ref, oid)
+    if len(name.encode()) <= REF_NAME_LENGTH_MAX:
         yield name
     yield RefName(f"{CONFLICTS_PREFIX}{region}/{_UNNAMED}/{oid}")
 
@@ -84,7 +85,8 @@ def is_unsent(outpost: RefTable, ref: RefName) -> bool:
 
 
 def oid_of(refs: RefTable, ref: RefName) -> Oid:
-    return found.oid if (found := refs.get(ref)) else ZERO_OID
+    found = refs.get(ref)
+    return found.oid if found else ZERO_OID
 
 
 def visible(refs: Iterable[RefName]) -> list[RefName]:

@@ -183,11 +183,13 @@ class Register:
             return "a creation never changes the voter set" if known and change.voters != self.voters else None
         if handover := change.requests[0].handover:
             return handover.objection(self.voters)
-        if (label := change.requests[0].label) and self.position.version:
+        label = change.requests[0].label
+        if label and self.position.version:
             return None if label.version > self.labeled else LABELED_ALREADY
         if not self.exists:
             return Reason.REPOSITORY_ABSENT.sentence()
-        if reason := self.refuses_packs(change.packs):
+        reason = self.refuses_packs(change.packs)
+        if reason:
             return reason
         if lfs := change.requests[0].lfs:
             return self._refuses_lfs(lfs)
@@ -198,10 +200,12 @@ class Register:
             if (request.marked != self.marked or request.dropped != self.dropped) and (request.updates or request.packs):
                 return Reason.GC_BEGAN.sentence()
             for update in request.updates:
-                if reason := draft.refuses(update):
+                reason = draft.refuses(update)
+                if reason:
                     return f"{update.ref}: {reason}"
                 draft.apply(update)
-            if reason := draft.refuses_head(request.head):
+            reason = draft.refuses_head(request.head)
+            if reason:
                 return reason
             draft.point_head(request.head)
         return None
@@ -245,7 +249,8 @@ class Register:
             return f"it has more than {REPLACED_MAX} packs: wait for a repack" if len(self.packs) > REPLACED_MAX else None
         if kind is ChangeKind.SWEEP:
             return None if request.replaces == self.marked_packs else "the packs that wait for the sweep have changed"
-        if gone := [name for name in request.replaces if name not in self.packs]:
+        gone = [name for name in request.replaces if name not in self.packs]
+        if gone:
             return f"{gone[0]} is no longer a pack of this repository"
         waiting = [name for name in request.replaces if self.packs[name].version < self.marked]
         return f"{waiting[0]} waits for the sweep" if waiting else None

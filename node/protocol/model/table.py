@@ -75,7 +75,8 @@ class Table(Mapping[Key, Value]):
         return self._large[key] if key in self._large else default  # noqa: SIM401  (a call less on every push)
 
     def __getitem__(self, key: Key) -> Value:
-        if (value := self._small[key] if key in self._small else self._large[key]) is None:
+        value = self._small[key] if key in self._small else self._large[key]
+        if value is None:
             raise KeyError(key)
         return value
 

@@ -61,7 +61,8 @@ def steps(
         if entry.certificate is not None:
             if entry.certificate.position != position:
                 raise HistoryRefused(f"the certificate of version {position.version} has the wrong digest", divergent=True)
-            if reason := flaw(entry.change, entry.certificate):
+            reason = flaw(entry.change, entry.certificate)
+            if reason:
                 raise HistoryRefused(f"the certificate of version {position.version} is invalid: {reason}")
             proved = len(out)
         elif position in known_committed:
@@ -77,7 +78,8 @@ def deciders(here: Register, entries: Sequence[HistoryEntry]) -> dict[Position, 
         if not change.base.version:
             voters = change.voters or change.voters_before(voters)
         found[change.base] = voters
-        voters = handover.new if (handover := change.handover) else voters
+        handover = change.handover
+        voters = handover.new if handover else voters
     return found
 
 

@@ -303,14 +303,16 @@ class Rejoin:
     def _listed(self, now: float) -> None:
         if self._cursor:
             return
-        if stale := self._stale():
+        stale = self._stale()
+        if stale:
             self._again(f"{', '.join(sorted(stale))} answered in an older incarnation", now)
             return
         if self._sources is None and (behind := self._behind()):
             self._again(f"{', '.join(sorted(behind))} answered from an older epoch than another member has seen", now)
             return
         restores = [] if self._by_repository else [self._gathered(repository) for repository in self._repositories()]
-        if missing := self._uncovered(restores):
+        missing = self._uncovered(restores)
+        if missing:
             self._wanted = missing
             self._again(f"a majority of some repository's voters needs {', '.join(sorted(missing))} too", now)
             return

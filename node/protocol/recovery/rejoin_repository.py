@@ -32,7 +32,8 @@ def decide(
     found = combined(repository, held) if held else Restore(repository, first_voters, NO_BALLOT, None, ORIGIN, ())
     voters = found.voters if found.committed.version else first_voters
     found = replace(found, voters=voters, holders=tuple(sorted(found.holders, key=lambda node: node not in voters.nodes)))
-    if missing := _missing(me, voters, pages):
+    missing = _missing(me, voters, pages)
+    if missing:
         return found if accept_loss else Wait(missing)
     if _overtaken(found):
         return found if accept_loss else Wait("no answer from a node with its latest history")

@@ -95,7 +95,8 @@ def proved(
         raise HistoryRefused(f"there is no proof that version {position.version} is committed")
     if certificate is not None:
         foreign = (certificate.repository, certificate.position) != (repository, position)
-        if reason := "it belongs to another change" if foreign else flaw(change.voters_before(outline.voters), certificate):
+        reason = "it belongs to another change" if foreign else flaw(change.voters_before(outline.voters), certificate)
+        if reason:
             raise HistoryRefused(f"the certificate of version {position.version} is invalid: {reason}")
     try:
         refs = table({check_stored_ref(name): Ref(oid, peeled) for page in pages for name, oid, peeled in page.refs})

@@ -98,7 +98,8 @@ class Transactions:
     def delegated_to_owner(self, txn: TxnId, version: int) -> None:
         """Record that this attempt is being sent to the round's owner. ``version`` is this node's current version (C9)."""
         self._report.delegations += 1
-        if (running := self._running.get(first_try(txn))) is not None:
+        running = self._running.get(first_try(txn))
+        if running is not None:
             running.delegated_to_owner = True
             running.times = None
             running.last_try = (txn, DELEGATED + version)
@@ -114,19 +115,22 @@ class Transactions:
         ballot = op.ballot
         now = self._clock.now()
         if op.change is None:
-            if (given_up := self._ballots.get((op.repository, ballot.round, ballot.attempt - 1))) is not None:
+            given_up = self._ballots.get((op.repository, ballot.round, ballot.attempt - 1))
+            if given_up is not None:
                 given_up.close("abort", now)
             return
         times = self._ballots[op.repository, ballot.round, ballot.attempt] = BallotTimes([], now)
         for request in op.change.requests:
-            if (running := self._running.get(first_try(request.txn))) is not None:
+            running = self._running.get(first_try(request.txn))
+            if running is not None:
                 running.watch.enter("prepare", now)
                 running.times, running.last_try, running.delegated_to_owner = times, (request.txn, op.base.version), False
                 times.watches.append(running.watch)
 
     def accepted(self, op: AcceptOp, disk_s: float, *, sent: bool) -> None:
         """Record that this node has written its own proposal."""
-        if (times := self._ballots.get((op.repository, op.ballot.round, op.ballot.attempt))) is not None:
+        times = self._ballots.get((op.repository, op.ballot.round, op.ballot.attempt))
+        if times is not None:
             times.accepted(op.ballot.node, disk_s, self._clock.now(), sent=sent)
 
     def on_reply(self, peer: NodeId, reply: Vote | Refused) -> VoterReport | None:
@@ -142,14 +146,16 @@ class Transactions:
 
     def decided(self, repository: RepoId, ballot: Ballot) -> None:
         """Record that this node has counted a quorum."""
-        if (times := self._ballots.get((repository, ballot.round, ballot.attempt))) is not None:
+        times = self._ballots.get((repository, ballot.round, ballot.attempt))
+        if times is not None:
             times.close("decide", self._clock.now())
 
     def committed(self, requests: Iterable[Request]) -> None:
         """Move committed requests to the ``answer`` phase, whichever node decided them."""
         if self._running:
             for request in requests:
-                if (running := self._running.get(first_try(request.txn))) is not None:
+                running = self._running.get(first_try(request.txn))
+                if running is not None:
                     if (
                         running.delegated_to_owner
                     ):  # add the "decide" phase to the record, although another node made the decision
@@ -190,7 +196,8 @@ class Transactions:
 
     async def end_again(self, submitted: TxnId, outcome: Outcome) -> None:
         """Record the final outcome of a transaction after its client was told ``unknown``."""
-        if (record := await self._journal.transaction(submitted)) is not None:
+        record = await self._journal.transaction(submitted)
+        if record is not None:
             self._end(record, record.phases_ms, {v.node: v for v in record.votes if v.after_ms is not None}, outcome)
 
     def _end(
@@ -215,7 +222,8 @@ class Transactions:
             settled_by="its coordinator" if was_unknown and outcome.settled else record.settled_by,
         )
         if outcome.txn != submitted:
-            self._keep(told := replace(record, txn=outcome.txn, retry_of=submitted))
+            told = replace(record, txn=outcome.txn, retry_of=submitted)
+            self._keep(told)
             record = replace(record, reason=f"{record.reason or outcome.kind.value}; tried again as {outcome.txn}")
         self._keep(record)
         return told

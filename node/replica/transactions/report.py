@@ -70,9 +70,8 @@ class Report:
     @contextmanager
     def packing(self, repository: str, *, collects: bool) -> Iterator[None]:
         """Record that this node is building or checking a replacement pack, for the duration of the context."""
-        self._packing.append(
-            work := f"{repository} is being swept" if collects else f"packs of {repository} are being repacked"
-        )
+        work = f"{repository} is being swept" if collects else f"packs of {repository} are being repacked"
+        self._packing.append(work)
         try:
             yield
         finally:

@@ -92,7 +92,8 @@ class Settling:
                 answers = await self._majority.answers(voters, replica.status())
             except VotersChanged:
                 continue  # the next read will catch up with the handover
-            if ballot := self._blocked(voters, answers, base, promised):
+            ballot = self._blocked(voters, answers, base, promised)
+            if ballot:
                 return Fate(OutcomeKind.ABORTED, f"no change was accepted on version {base} by a blocking set at {ballot}")
             self._throttled(replica, partial(replica.settle, base))
             await replica.wait_applied(base + 1, PAUSE_S)
@@ -101,7 +102,8 @@ class Settling:
     async def _delegated_fate(self, replica: ReplicaHost, txn: TxnId, base: int, may_settle: bool) -> Fate:
         claimed = replica.coordinator.last_round
         await self._reader.linearizable(replica, base)
-        if committed := await self._from_index(replica, txn):
+        committed = await self._from_index(replica, txn)
+        if committed:
             return committed
         if not may_settle:
             return Fate(OutcomeKind.UNKNOWN, "the push may still commit; ask with a token that may write")
@@ -114,7 +116,8 @@ class Settling:
         # The index is read last, so that it includes all history found by the two journal queries below.
         written = await self._journal.history(replica.repository, ended.version - 1, 1)
         skipped = await self._journal.skipped(replica.repository)
-        if committed := await self._from_index(replica, txn):
+        committed = await self._from_index(replica, txn)
+        if committed:
             return committed
         if not written or (skipped and skipped[-1] > base):
             raise ReadUnavailable(f"this node's journal does not have all versions after {base} yet")

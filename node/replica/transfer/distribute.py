@@ -89,8 +89,10 @@ class Distributor:
             problem = await self._stage_on(peer, message, copied)
             if problem:
                 self._peers.declined(peer)
-                if other := self._peers.take_recovered(skipped):
-                    return (second := await stage_on(other)) and f"{problem}, {second}"
+                other = self._peers.take_recovered(skipped)
+                if other:
+                    second = await stage_on(other)
+                    return second and f"{problem}, {second}"
             return problem
 
         tasks = {asyncio.create_task(stage_on(peer)): peer for peer in peers}
@@ -126,7 +128,8 @@ class Distributor:
         size = sum(pack.size_bytes for pack in message.packs)
         stall_s = self._config.stage_stall_timeout_s + size / CHECKED_BYTES_PER_S
         patience_s = stall_s + (REPACK_S + size / REPACK_BYTES_PER_S if message.replaces else 0)
-        transfer = _Transfer(heard_at := self._clock.now())
+        heard_at = self._clock.now()
+        transfer = _Transfer(heard_at)
         keys = [(peer, pack.sha256) for pack in packs]
         for key in keys:
             self._transfers.setdefault(key, set()).add(transfer)

@@ -84,7 +84,8 @@ class FileCopies:
 
     async def for_vote(self, change: Change, holders: tuple[NodeId, ...] = ()) -> str:
         """Fetch missing files, and wait briefly. Return "" if all are durable (L1), or an error. Raises ``StorageError``."""
-        if lacking := await self._store.lacking(change.files, durably=True):
+        lacking = await self._store.lacking(change.files, durably=True)
+        if lacking:
             self._rely_on_uploads(change)
             coming = [
                 self._fetch(file, holders) for file in lacking if file in self._fetches or len(self._fetches) < FETCHES_MAX
@@ -211,7 +212,8 @@ class FileCopies:
 
     async def read(self, file: LargeFile, offset: int) -> AsyncGenerator[bytes | Stored, None]:
         """Stream a file to a client, from this node's copy if possible and otherwise from a peer. Raises ``NodeError``."""
-        if (own := await self.own(file, offset)) is not None:
+        own = await self.own(file, offset)
+        if own is not None:
             try:
                 async with aclosing(own):
                     async for piece in own:

@@ -76,7 +76,8 @@ class Packs:
                 if pack.sha256 not in along and (kept := await self._storage.journal.inline_pack(pack)) is not None:
                     along[pack.sha256] = kept
             await self._storage.store.stage_inline([(pack, along[pack.sha256]) for pack in packs if pack.sha256 in along])
-            if others := tuple(pack for pack in packs if pack.sha256 not in along):
+            others = tuple(pack for pack in packs if pack.sha256 not in along)
+            if others:
                 live = tuple(peer for peer in self._voters() if peer not in self._cluster.peers.suspected)
                 await self._download(others, tuple(dict.fromkeys((*holders, *live))), source or self._repository)
         except NodeError as error:

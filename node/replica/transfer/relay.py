@@ -82,7 +82,8 @@ class Relays:
             NoQuorum, FileRefused, StorageError. Exceptions from ``pieces`` propagate.
         """
         asking = Tasks()
-        if obstacle := self.obstacle(register):
+        obstacle = self.obstacle(register)
+        if obstacle:
             raise NoQuorum(obstacle)
         repository = register.repository
         voters = register.voters
@@ -126,7 +127,8 @@ class Relays:
             await relay.until(lambda: not sum(map(holds, relay.sent)) < needed <= len(relay.sent), stall_s)
         except TimeoutError:
             relay.problems += (f"{peer} received nothing for {stall_s:.0f} s" for peer in relay.sent if not holds(peer))
-        if (count := sum(map(holds, relay.sent))) < needed:
+        count = sum(map(holds, relay.sent))
+        if count < needed:
             said = f"quorum not reached ({relay.own + count}/{relay.quorum}): {', '.join(relay.problems)}"
             raise NoQuorum(Reason.NO_QUORUM.worded(said))
 
@@ -140,7 +142,8 @@ class Relays:
             del relay.sent[peer]
             relay.problems.append(problem)
             self._cluster.peers.declined(peer)
-            if other := self._cluster.peers.take_recovered(relay.skipped):
+            other = self._cluster.peers.take_recovered(relay.skipped)
+            if other:
                 relay.sent[other] = 0
                 await self._stage_on(relay, other, message)
         else:

@@ -157,7 +157,8 @@ class Access:
             return Credential()
         if not (secret.startswith((lfs_tickets.PREFIX, operators.PREFIX)) or logins.is_jwt(secret)):
             return Credential.of(secret)
-        by = await self._credential(secret, time := self.time, tickets)
+        time = self.time
+        by = await self._credential(secret, time, tickets)
         if by.flaw and time.known and not self._env.clock.bounds().known:
             # No majority backs this latest time, so it cannot prove that a secret is from the future.
             return await self._credential(secret, time._replace(latest_ms=END_MS), tickets)
@@ -169,7 +170,8 @@ class Access:
         if secret.startswith(operators.PREFIX):
             config = self._env.config
             signer = self._env.signer
-            called = request.via if (request := current()) and request.via else config.me
+            request = current()
+            called = request.via if request and request.via else config.me
             return operators.credential(secret, config.cluster, called, time, signer.verify)
         if logins.is_jwt(secret):
             return await self.issuers.credential(secret, time)
@@ -218,7 +220,8 @@ class Access:
 
     def _issued_at_s(self, lifetime_s: int) -> int:
         """Returns the start of a new credential's lifetime. Raises ``AccessRefused`` if this node would not accept it."""
-        if (time := self.time).doubt_ms >= 1000 * lifetime_s:
+        time = self.time
+        if time.doubt_ms >= 1000 * lifetime_s:
             raise undecided()
         return time.earliest_ms // 1000
 
@@ -316,10 +319,12 @@ class Access:
         """Decides from the local records, without refreshing them."""
         time, latest = self._cached_time()
         decision = rules.decide(self.state, credential, latest, right, on)
-        if (used := credential.key or credential.sha256) and not (decision.who.problem or credential.login):
+        used = credential.key or credential.sha256
+        if used and not (decision.who.problem or credential.login):
             self.uses.note(used, time.best_ms // DAY_MS)
         if decision.answer is Ruling.UNIDENTIFIED and decision.who.problem and (decision.who.ends or decision.who.expires_at):
-            if not (who := rules.identify(self.state, credential, time.earliest)).problem:
+            who = rules.identify(self.state, credential, time.earliest)
+            if not who.problem:
                 return Decision(Ruling.UNKNOWN, decision.who, UNDECIDED_EXPIRY)
             return decision._replace(reason=who.problem)
         return decision
@@ -363,7 +368,8 @@ class Access:
 
     def _cached_time(self) -> tuple[Now, datetime]:
         """Returns the bounds and the latest time. They are cached for ``NOW_S``, because each push reads them seven times."""
-        if (now := self._env.clock.now()) >= self._time[0] or not self._time[1].known:
+        now = self._env.clock.now()
+        if now >= self._time[0] or not self._time[1].known:
             time = self._age.time()
             self._time = now + NOW_S, time, time.latest
         return self._time[1:]
@@ -427,7 +433,8 @@ class Access:
     async def _resume(self) -> None:
         """Loads the stored access records at startup, so that a node can serve even if it restarts during a partition."""
         with suppress(NodeError):
-            if stamp := await self._age.stored():
+            stamp = await self._age.stored()
+            if stamp:
                 while self._storage.fence.refusal:  # noqa: ASYNC110 - once in a process
                     await asyncio.sleep(PAUSE_S)
                 await self._apply(await self._reader.local(await self._replicas.get(ACCESS_REPOSITORY.key)))
@@ -566,7 +573,8 @@ class Access:
 
     async def _updated(self, stored: AccessState, register: Register, read: Mapping[RefName, bytes | None]) -> AccessState:
         """Builds the next state. A bad record denies access. A bad list entry raises an error, so its name is not reused."""
-        if missing := [tag for tag, blob in read.items() if blob == b"" and tag.startswith(LIST_PREFIXES)]:
+        missing = [tag for tag, blob in read.items() if blob == b"" and tag.startswith(LIST_PREFIXES)]
+        if missing:
             self._storage.damage_signs.add(register, f"records are missing: {min(missing)}")
             raise ReadUnavailable(f"the record {min(missing)} is missing on this node; ask another node")
         try:

@@ -50,7 +50,8 @@ class ClaimSources:
 
     async def claim(self, name: str) -> object:
         """Returns a claim, or ``None`` if it is absent. Raises ``ClaimWithheld``, and the errors of a request."""
-        if (value := await self._within(self.id_token, name)) is not None or not self.userinfo_endpoint:
+        value = await self._within(self.id_token, name)
+        if value is not None or not self.userinfo_endpoint:
             return value
         self._user_info = self._user_info or await self._read_user_info(self.userinfo_endpoint)
         return await self._within(self._user_info, name)
@@ -93,7 +94,8 @@ class ClaimSources:
         origin = _origin(endpoint)
         if origin and origin in (_origin(self.issuer.url), *self.issuer.claim_origins):
             answer = await read(self.session, endpoint, _bearer(source["access_token"]) if "access_token" in source else None)
-            if logins.claimed(token := answer.decode(errors="replace").strip()):
+            token = answer.decode(errors="replace").strip()
+            if logins.claimed(token):
                 return token
             ways = [f"make {origin} return the claim as a JWT"]
         else:

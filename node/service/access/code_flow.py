@@ -224,4 +224,5 @@ async def _claim(sources: ClaimSources, name: str) -> object:
 
 
 def _error_code(answer: Fields) -> str:
-    return code if _ERROR_CODE.fullmatch(code := str(answer.get("error", ""))) else "no reason given"
+    code = str(answer.get("error", ""))
+    return code if _ERROR_CODE.fullmatch(code) else "no reason given"

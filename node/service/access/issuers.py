@@ -98,7 +98,8 @@ class Issuers:
     async def signed_claims(self, token: str, now: Now, *, for_client_of: Issuer | None = None) -> Mapping[str, Any]:
         """Verifies a JWT that only carries claims, and returns them. Any configured issuer may have signed it, unless it is a
         UserInfo response, which ``for_client_of`` must have signed for this client. Raises ``BadAnswer``."""
-        if (claimed := logins.claimed(token)) is None:
+        claimed = logins.claimed(token)
+        if claimed is None:
             raise BadAnswer("the claims are neither JSON nor a signed JWT")
         url = for_client_of.url if for_client_of else str(claimed.issuer)
         if url not in self._by_url:
@@ -152,7 +153,8 @@ class IssuerKeys:
     def _check(self, token: str, claimed: logins.Claimed) -> None:
         if self._clock.now() - self._loaded_at > KEPT_S:
             raise KeysUnknown
-        if not (keys := logins.named(self._keys, claimed.key_id)):
+        keys = logins.named(self._keys, claimed.key_id)
+        if not keys:
             raise KeyAbsent
         logins.check_signature(token, claimed.algorithm, keys)
 

@@ -141,7 +141,8 @@ class LastUses:
 
     async def _save(self, file: UseFile, coverage: Coverage | None = None) -> None:
         unsaved = self._recent.unsaved
-        await file.save(saving := dict(unsaved), coverage)
+        saving = dict(unsaved)
+        await file.save(saving, coverage)
         self._failing = False
         for credential, day in saving.items():
             if unsaved[credential] == day:

@@ -103,7 +103,8 @@ class _IndexedList:
 
     def needed_blob(self, oid: Oid) -> bytes:
         """Raises ``ListUnreadable``."""
-        if (blob := self.blob(oid)) is None:
+        blob = self.blob(oid)
+        if blob is None:
             self.lacks_blob = True
             raise ListUnreadable("its index is damaged, and is being built again")
         return blob
@@ -174,15 +175,18 @@ class ListFollower:
         if self._building is not None and not self._building.done():
             await self._build_once(register, BUILD_WAIT_S)
         self._checking = self._checking or self._tasks.spawn(self._check_regularly())
-        if (known := self._list) is not None and not known.damaged:
+        known = self._list
+        if known is not None and not known.damaged:
             try:
-                if (moves := await self._moves(known, register, continuous)) is not None:
+                moves = await self._moves(known, register, continuous)
+                if moves is not None:
                     return await self._advance(known, register, moves)
             except ListUnreadable:
                 if not self.damaged:
                     raise
         await self._build_once(register, BUILD_WAIT_S)
-        if (known := self._list) is None or known.position != register.position:
+        known = self._list
+        if known is None or known.position != register.position:
             raise ListUnreadable(BEING_BUILT)
         return await self._advance(known, register, {})
 
@@ -228,7 +232,8 @@ class ListFollower:
             replica = await self._replicas.reload(
                 ACCESS_REPOSITORY.key, "the list of repositories is moving to disk; try again"
             )
-            if (refs := replica.register.refs).resident is refs:
+            refs = replica.register.refs
+            if refs.resident is refs:
                 raise ListUnreadable("the list is still in memory after the reload")
             await self._load()
         except NodeError as error:
@@ -257,9 +262,11 @@ class ListFollower:
     async def _moves_in_history(self, at: Position, goal: Position) -> Moves | None:
         moves: Moves = {}
         while at != goal:
-            if not 0 < (left := goal.version - at.version) <= CHANGES_MAX:
+            left = goal.version - at.version
+            if not 0 < left <= CHANGES_MAX:
                 return None
-            if not (entries := await self._storage.journal.history(ACCESS_REPOSITORY.key, at.version, min(left, HISTORY_PAGE))):
+            entries = await self._storage.journal.history(ACCESS_REPOSITORY.key, at.version, min(left, HISTORY_PAGE))
+            if not entries:
                 return None
             for change in (entry.change for entry in entries):
                 if change.base != at or change.kind is ChangeKind.DELETE or len(moves) + change.update_count > CHANGES_MAX:
@@ -299,9 +306,11 @@ class ListFollower:
         repository name would appear unused."""
         oids = {oid for _, oid in tags}
         blobs = await (await self._replicas.get(ACCESS_REPOSITORY.key)).read_blobs(register, oids)
-        if lost := {tag for tag, oid in tags if oid not in blobs}:
+        lost = {tag for tag, oid in tags if oid not in blobs}
+        if lost:
             self._storage.damage_signs.add(register, f"records are missing: {min(lost)}")
-        if entries := [tag for tag in lost if key_of(tag)]:
+        entries = [tag for tag in lost if key_of(tag)]
+        if entries:
             raise ListUnreadable(f"the entry {min(entries)} is missing; ask another node")
         return {oid: blobs.get(oid, b"") for oid in oids}, lost
 

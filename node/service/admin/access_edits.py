@@ -220,7 +220,8 @@ class AccessEdits:
         return await self._under_present_names(by, [wish.holder], lambda names: self._create_token(by, names[0], wish))
 
     async def _create_token(self, by: Credential, name: str, wish: TokenRequest) -> NewToken:
-        wish = replace(wish, holder=(holder := check_name(name)))
+        holder = check_name(name)
+        wish = replace(wish, holder=holder)
         if wish.rotate:
             (made,) = await self._create_tokens(by, holder, [wish])
             if isinstance(made, Exception):
@@ -263,7 +264,8 @@ class AccessEdits:
             return changed
 
         def result_of(number: int) -> NewToken | Exception:
-            if isinstance(token := results[number], Exception):
+            token = results[number]
+            if isinstance(token, Exception):
                 return token
             assert outcome is not None, "a new secret is always a change"
             return NewToken(made[number], f"{holder}/{wishes[number].name}", token, outcome)
@@ -302,7 +304,8 @@ class AccessEdits:
 
     async def _hide_wiki(self, by: Credential, name: RepositoryName) -> list[str]:
         """Hides a repository's wiki before the repository is deleted, so that a crash in between leaves it hidden too."""
-        if not (wiki := wiki_edits.wiki_of(self._access.state, name.key)):
+        wiki = wiki_edits.wiki_of(self._access.state, name.key)
+        if not wiki:
             return []
         notes: list[str] = []
 

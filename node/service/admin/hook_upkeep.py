@@ -76,7 +76,8 @@ class HookUpkeep:
     async def _edit_all(self, state: str, edit: Edit) -> None:
         after = ""
         while names := list(islice(self._access.state.names(Term.HOOK_STATE, state, after), PAGE)):
-            if (tags := partial(_edited, names, edit))(self._access.state):
+            tags = partial(_edited, names, edit)
+            if tags(self._access.state):
                 await self._writer.change(SYSTEM, tags)
             after = names[-1]
             await asyncio.sleep(0)

@@ -89,7 +89,8 @@ class HookService:
         absent = await self._absent(by, repos) if owned else {}
 
         def wished(access: AccessState, who: Who) -> Changed:
-            if (now := self._clock.bounds()).doubt_ms > START_DOUBT_MS_MAX:
+            now = self._clock.bounds()
+            if now.doubt_ms > START_DOUBT_MS_MAX:
                 raise ReadUnavailable(f"{UNDECIDED}, so the hook was not added: try again, or use another node")
             names = [_present(access, each) if owned and each not in absent else each for each in repos]
             hook = new_hook(access, record, url, names, _maker(who), now.earliest_ms, format_)
@@ -130,7 +131,8 @@ class HookService:
         _, record, found = await self._find_whole(by, name)
 
         def wished(access: AccessState, who: Who) -> Changed:
-            changed = self._with_fields(hook := _same(access, record, found), fields)
+            hook = _same(access, record, found)
+            changed = self._with_fields(hook, fields)
             if hook.owned and changed.url != hook.url:
                 changed = msgspec.structs.replace(changed, by=_maker(who))
             return {} if changed == hook else {record: changed}
@@ -157,7 +159,8 @@ class HookService:
         """Returns the hook with these fields applied, and encrypts any new secret. The URL or secret can change only if this
         node's ``hook_targets`` setting allows the URL. A node without that setting has no encryption key."""
         delivery = self._sender.delivery
-        if secret := str(fields.get("secret", "")):
+        secret = str(fields.get("secret", ""))
+        if secret:
             if len(secret.encode()) > SECRET_BYTES_MAX:
                 raise RecordRefused(f"invalid webhook secret: must be at most {SECRET_BYTES_MAX} bytes")
             fields = {**fields, "secret": delivery.encrypted(secret)}
@@ -222,7 +225,8 @@ class HookService:
 
         def wished(access: AccessState, who: Who) -> Changed:
             hook = _same(access, record, found)
-            if (shown := hook_listing.visible(access, who, record, hook)) is None:
+            shown = hook_listing.visible(access, who, record, hook)
+            if shown is None:
                 raise HookAbsent(name)
             return {record: None if shown == hook else hook_edits.without(hook, shown.repos)}
 
@@ -236,7 +240,8 @@ class HookService:
         is_fresh = await self._access.try_refresh()
         who = await self._access.require(by, Right.ADMIN, SELF)
         access = self._access.state
-        if (hook := access.hook(record)) and (shown := hook_listing.visible(access, who, record, hook)):
+        hook = access.hook(record)
+        if hook and (shown := hook_listing.visible(access, who, record, hook)):
             return who, record, shown
         if not is_fresh:
             raise ReadUnavailable("this node cannot look up the hook without a majority: try again, or ask another node")
@@ -266,14 +271,16 @@ def _present(access: AccessState, pattern: str) -> str:
     """Follows a rename that has happened since the request arrived. Raises ``RepositoryAbsent`` after a deletion."""
     if "/" not in check_pattern(pattern):
         return pattern
-    if not access.lists.is_live(repository := access.lists.id_of(pattern)):
+    repository = access.lists.id_of(pattern)
+    if not access.lists.is_live(repository):
         raise RepositoryAbsent(f"repository {pattern} does not exist")
     return access.lists.name_of(repository).lower()
 
 
 def _same(access: AccessState, record: HookName, found: Hook) -> Hook:
     """Returns the hook's present record. Raises ``HookAbsent`` if the hook has been removed or replaced."""
-    if (hook := access.hook(record)) is None or hook.since != found.since:
+    hook = access.hook(record)
+    if hook is None or hook.since != found.since:
         raise HookAbsent(record.partition(":")[2])
     return hook
 

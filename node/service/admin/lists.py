@@ -97,7 +97,8 @@ class ListWriter:
 
     async def write(self, actor: str, admit: Admit, tags: Tags, old: Mapping[RefName, Ref]) -> Outcome:
         """Write ``tags`` atomically. The outcome is REJECTED if a tag's current value differs from the value in ``old``."""
-        if (refs := self._access.refs) is old or all(refs.get(tag) == old.get(tag) for tag in tags):  # otherwise it is rejected
+        refs = self._access.refs
+        if refs is old or all(refs.get(tag) == old.get(tag) for tag in tags):  # otherwise it is rejected
             tags = tags | dropped_by(self._access.stored, tags)
         pack, oids = packed([content for content in tags.values() if content is not None])
         commands = [
@@ -181,7 +182,8 @@ class ListWriter:
     async def adopt(self, repository: RepoId) -> None:
         """Adds an existing repository to the list of repositories right away. Does nothing if the repository does not exist."""
         try:
-            if name := await self._name_of(repository):
+            name = await self._name_of(repository)
+            if name:
                 await self._add({repository: Listing(self._catalog.founders.nodes, name)})
         except ReadUnavailable:  # once the list is complete, voters do not answer for an unlisted ID
             await self._catalog.refresh()
@@ -203,7 +205,8 @@ class ListWriter:
             await asyncio.sleep(POLL_S)
 
     async def _begin(self, actor: str) -> None:
-        if refusal := Feature.REPOSITORY_LIST.refusal("this", self._storage.journal.levels.current.active):
+        refusal = Feature.REPOSITORY_LIST.refusal("this", self._storage.journal.levels.current.active)
+        if refusal:
             raise UpgradeRefused(refusal)
 
         def begin(lists: Lists) -> Mapping[str, bytes]:

@@ -96,7 +96,8 @@ class SignIns:
             yield issuer.groups_claim
 
     def _check_level(self) -> None:
-        if refusal := Feature.BROWSER_LOGIN.refusal("company login in the browser", self._levels.current.active):
+        refusal = Feature.BROWSER_LOGIN.refusal("company login in the browser", self._levels.current.active)
+        if refusal:
             raise SignInRefused(refusal)
 
     async def _admit(self, by: Credential) -> Credential:
@@ -152,7 +153,8 @@ class SignIns:
 
 
 def _account_of(access: AccessState, login: Login) -> str:
-    return link.account if (link := link_of(access, login)) else ""
+    link = link_of(access, login)
+    return link.account if link else ""
 
 
 def _check_no_account(access: AccessState, login: Login, names: Iterable[object]) -> None:

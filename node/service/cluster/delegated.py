@@ -51,9 +51,11 @@ class DelegatedWrites:
             replica = await self._replicas.get(message.repository)
             if replica.register.position.version < message.committed.version:
                 return Delegated(None, "is behind")
-            if problem := self._disk.refuses(message.repository, message.kind):
+            problem = self._disk.refuses(message.repository, message.kind)
+            if problem:
                 return Delegated(None, problem)
-            if problem := await replica.packs.stage(message.request.packs, (), message.packs):
+            problem = await replica.packs.stage(message.request.packs, (), message.packs)
+            if problem:
                 return Delegated(None, problem)
             outcome = await replica.submit(replace(self._submitted(message), in_round=in_round))
         except NodeError as error:
@@ -81,7 +83,8 @@ class DelegatedWrites:
         try:
             with self._storage.store.files.kept(request.lfs.adds if request.lfs else ()):
                 async with asyncio.timeout(STAGE_S):
-                    if refusal := await self._prepare(sender, message):
+                    refusal = await self._prepare(sender, message)
+                    if refusal:
                         return Delegated(None, refusal)
                 replica = await self._replicas.get(message.repository)
                 return Delegated(await replica.submit(self._submitted(message)))
@@ -96,11 +99,13 @@ class DelegatedWrites:
         replica.catch_up(version, (sender,), message.committed)
         if not await replica.wait_applied(version, self._env.config.read_timeout_s) or replica.aside or not replica.votes:
             return str(replica.aside or "is behind, or is not a voter")
-        if problem := self._disk.refuses(message.repository, message.kind):
+        problem = self._disk.refuses(message.repository, message.kind)
+        if problem:
             return problem
         for file in await self._storage.store.files.lacking(
             [each for each in (request.lfs.adds if request.lfs else ()) if not each.upload]
         ):
-            if problem := await self._files.fetch(file, (sender,)):
+            problem = await self._files.fetch(file, (sender,))
+            if problem:
                 return problem
         return await replica.packs.stage(request.packs, (sender,), message.packs)

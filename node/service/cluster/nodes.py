@@ -201,7 +201,8 @@ class NodeService:
         self._check_may_invite()
         await self._begin()
         self._check_sole_founder()
-        if (now := self._clock.bounds()).doubt_ms >= 1000 * INVITATION_S:
+        now = self._clock.bounds()
+        if now.doubt_ms >= 1000 * INVITATION_S:
             raise ReadUnavailable(UNDECIDED_EXPIRY)
         record = self._checked(node, record)
         now_s = now.earliest_ms // 1000
@@ -286,7 +287,8 @@ class NodeService:
     def _check_machine(self, node: NodeId, supported_level: int, at_ms: int) -> None:
         if supported_level < (level := self._storage.journal.levels.current.prepared):
             raise NodeChangeRefused(f"{node} runs a version that is too old for cluster level {level}: upgrade it")
-        if (skew_s := abs(at_ms // 1000 - self._now_s)) > SKEW_S_MAX:
+        skew_s = abs(at_ms // 1000 - self._now_s)
+        if skew_s > SKEW_S_MAX:
             raise NodeChangeRefused(f"the clock of {node} differs from the cluster's by {skew_s:,} s: set the correct time")
 
     async def _reach(self, node: NodeId, record: NodeRecord) -> Pong:
@@ -410,7 +412,8 @@ class NodeService:
         after, paused_at = self._paused.pop((node, version), ("", began_at))
         after = after if began_at - paused_at <= RESUME_S else ""
         advice = "follow the moves with: gitquorum node list --watch, and if they stop, run: gitquorum doctor"
-        if (pong := (await self._keeper.survey()).get(node)) is not None and pong.progress and pong.progress.copies:
+        pong = (await self._keeper.survey()).get(node)
+        if pong is not None and pong.progress and pong.progress.copies:
             raise NodeChangeRefused(f"{node} still stores repositories ({pong.progress.copies:,}); {advice}")
         await self._check_not_voting(node, [ACCESS_REPOSITORY.key], advice)
         while ids := catalog.ids(after, PAGE):
@@ -436,7 +439,8 @@ class NodeService:
     # ------------------------------------------------------------ writing
 
     async def _begin(self) -> None:
-        if refusal := Feature.NODE_CHANGES.refusal("changing nodes", self._storage.journal.levels.current.active):
+        refusal = Feature.NODE_CHANGES.refusal("changing nodes", self._storage.journal.levels.current.active)
+        if refusal:
             raise NodeChangeRefused(refusal)
         if self._config.quorum.isdecimal():
             raise NodeChangeRefused(

@@ -140,7 +140,8 @@ class NodeOverview:
 
     def pause_s(self) -> int:
         """Returns the refresh interval. The number of viewers is estimated from the requests in the last interval."""
-        self._refreshes.append(now := self._env.clock.now())
+        now = self._env.clock.now()
+        self._refreshes.append(now)
         viewers = sum(now - at < self._pause_s for at in self._refreshes)
         self._pause_s = max(PAUSE_S_MIN, -(-viewers // REFRESHES_PER_S))
         return self._pause_s
@@ -153,7 +154,8 @@ class NodeOverview:
             return "this node has no signatures for it, because it learned of it from a later change"
         if (certificate.repository, certificate.position) != (change.repository, change.position):
             return "the signatures are for another change"
-        if (voters := await self._deciders(change, certificate.voters)) is None:
+        voters = await self._deciders(change, certificate.voters)
+        if voters is None:
             return "its voters were replaced long ago; gitquorum audit checks it"
         return certificate.flaw(voters, self._env.signer.verify_history)
 

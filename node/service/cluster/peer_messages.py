@@ -31,7 +31,8 @@ class PeerMessages:
 
     def on_request(self, sender: NodeId, number: str, message: TransportRequest) -> None:
         """Handle a claim, prepare, abort or commit. A task is spawned only if the repository must be loaded first."""
-        if (replica := self.replicas.at_hand(message.repository)) is not None:
+        replica = self.replicas.at_hand(message.repository)
+        if replica is not None:
             self._pass_on(replica, sender, number, message)
         elif self.fence.unrestored(message.repository):
             self.fence.hasten(message.repository)

@@ -148,7 +148,8 @@ class Departures:
         holders = {former: surveys[name] for name in found for former in surveys[name].names}
         query = LockQuery(tuple(islice(holders, HOLDERS_MAX)))
         for repository, lock in (await held_locks(self._journal, self._cluster, query)).locks if found else ():
-            if (holder := holders.get(lock.holder)) and access.lists.is_live(repository):
+            holder = holders.get(lock.holder)
+            if holder and access.lists.is_live(repository):
                 found[holder.name].append(holder.locked(repository, lock))
         more = len(found) < len(names) or len(names) == REMOVED_MAX
         return {name: effects for name, effects in found.items() if effects}, max(found) if more else None
@@ -168,7 +169,8 @@ class Departures:
             raise OwnerAbsent(f"there is no account or group {name}")
         if not (departure.removing or isinstance(record, User)):
             raise RecordRefused(f"{name} is not an account, so it cannot be disabled")
-        if (present := access.present_owner(successor)) != successor:
+        present = access.present_owner(successor)
+        if present != successor:
             raise RecordRefused(f"cannot hand over to {successor}, which was renamed to {present}: use that name")
         if successor and (successor == name or (user := access.user(successor)) is None or user.disabled):
             raise RecordRefused(f"cannot hand over to {successor}: choose another account, which must be enabled")
@@ -194,7 +196,8 @@ class Departures:
             async with aclosing(section(survey, after)) as positions:
                 async for position, found in positions:
                     effects += found
-                    if (examined := examined + 1) >= EXAMINED_MAX or len(effects) >= limit:
+                    examined = examined + 1
+                    if examined >= EXAMINED_MAX or len(effects) >= limit:
                         return EffectPage(kind, effects, f"{number} {position}")
             after = ""
         return EffectPage(kind, effects, None)

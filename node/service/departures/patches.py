@@ -61,7 +61,8 @@ def trash_patched(repository: RepoId, fields: Patch, basis: AccessState, now: Ac
 
 def trash_changes(access: AccessState, repository: RepoId, fields: Patch) -> Iterator[SettingChange]:
     """Lists what ``trash_patched`` changes."""
-    if before := saved_settings(access, repository):
+    before = saved_settings(access, repository)
+    if before:
         yield from between(access.lists.name_of(repository).lower(), before, _patched(before, fields), repository)
 
 
@@ -82,7 +83,8 @@ def _steps(patch: Patch, basis: AccessState) -> Iterator[Patch]:
     step: dict[str, Any] = {}
     total = 0
     for name, fields in patch.items():
-        size = len(found.blob) if (found := basis.stored(tag_of(name))) else 0
+        found = basis.stored(tag_of(name))
+        size = len(found.blob) if found else 0
         if step and (len(step) >= STEP_RECORDS_MAX or total + size > CHANGED_BYTES_MAX // 2):
             yield step
             step = {}

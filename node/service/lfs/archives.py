@@ -93,7 +93,8 @@ class LargeFileArchives:
                 batch.append(part)
                 batch_bytes += len(part.headers if isinstance(part, Member) else part)
                 if batch_bytes >= BATCH_BYTES:
-                    if piece := await asyncio.to_thread(writer.write, batch):
+                    piece = await asyncio.to_thread(writer.write, batch)
+                    if piece:
                         yield piece
                     batch = []
                     batch_bytes = 0
@@ -132,7 +133,8 @@ class Reader:
     async def exactly(self, size: int) -> bytes:
         """Reads exactly ``size`` bytes. Raises ``FetchFailed`` if git's output ends too early."""
         while len(self._held) < size:
-            if (piece := await anext(self._pieces, None)) is None:
+            piece = await anext(self._pieces, None)
+            if piece is None:
                 raise FetchFailed("the output of git archive ended early")
             if isinstance(piece, Stored) and piece.file.closed:
                 raise TooSlow("the archive was read too slowly while other downloads were waiting; try again")

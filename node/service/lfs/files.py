@@ -165,13 +165,15 @@ class LargeFileService:
         txn = self._env.entropy.txn_id()
         # Limit uploads per account: a client can hold a slot indefinitely, and can create any number of repositories or tokens.
         account = RepoId(name.key if self._access.open else who.holder.partition("/")[0])
-        if refusal := self._refusal(register, file):
+        refusal = self._refusal(register, file)
+        if refusal:
             raise refusal
         added_bytes = 0 if file.sha256 in register.files else file.size_bytes
         with await self._quotas.reserve(register.repository, added_bytes), self._storage.store.files.kept([file]):
             try:
                 async with self.limiter.turn(account):
-                    if obstacle := self._relays.obstacle(register):
+                    obstacle = self._relays.obstacle(register)
+                    if obstacle:
                         raise NoQuorum(obstacle)
                     if self._bucket is None:
                         await self._relays.on_quorum(register, file, txn, pieces)
@@ -191,7 +193,8 @@ class LargeFileService:
         checksum = sha256()
         async with self._spools.turn(RepoId(account)):
             unnamed = LargeFile(Digest(checksum.hexdigest()), size_bytes)
-            if refusal := (await self.offer(register, [unnamed])).get(unnamed):
+            refusal = (await self.offer(register, [unnamed])).get(unnamed)
+            if refusal:
                 raise refusal
             with closing(self._storage.store.spool()) as spool:
                 async for piece in pieces:

@@ -76,7 +76,8 @@ class ForkTree:
             self._skipped[repository] = None
 
     def _set_parent(self, repository: RepoId, parent: RepoId) -> None:
-        if former := self._parents.pop(repository, None):
+        former = self._parents.pop(repository, None)
+        if former:
             self._forks[former].discard(repository)
         if parent:
             self._parents[repository] = parent

@@ -41,12 +41,14 @@ class Relatives:
         """Looks up each name in the repository, and then in related repositories readable by the client. The caller has checked
         read access to the repository itself. Unavailable repositories are skipped."""
         found = {name: register.files[name].file for name in names if name in register.files}
-        if wanted := set(names) - found.keys():
+        wanted = set(names) - found.keys()
+        if wanted:
             with suppress(TimeoutError):
                 async with asyncio.timeout(SEARCH_S), aclosing(self._readable(register, by)) as relatives:
                     async for relative in relatives:
                         found |= {name: relative.files[name].file for name in wanted if name in relative.files}
-                        if not (wanted := wanted - found.keys()):
+                        wanted = wanted - found.keys()
+                        if not wanted:
                             break
         return found
 

@@ -93,7 +93,9 @@ class PackBuilder:
         objects: _Objects = {}
         unseen = list(tips)
         while unseen:
-            if created := self._created.get((commit := unseen.pop()).oid):
+            commit = unseen.pop()
+            created = self._created.get(commit.oid)
+            if created:
                 objects |= created
                 unseen += commit.parents
         records = (UnpackedObject(_TYPES[kind], sha=name, decomp_chunks=[data]) for name, (kind, data) in objects.items())

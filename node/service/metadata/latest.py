@@ -27,7 +27,8 @@ def rank_of(old: Release, new: Release, make_latest: str, releases: Sequence[Rel
     if make_latest == "legacy":
         if new.draft:
             return LEGACY_DRAFT
-        if newer := [each.latest_ms for each in others if each.latest_ms and _is_full(each) and _is_newer(each, new)]:
+        newer = [each.latest_ms for each in others if each.latest_ms and _is_full(each) and _is_newer(each, new)]
+        if newer:
             return max(min(newer) - 1, UNRANKED)
     return max([now_ms, *(each.latest_ms + 1 for each in others)])
 

@@ -34,7 +34,8 @@ class Loader:
         oids = {ref: found.oid for ref in refs if (found := register.refs.get(ref))}
         cached = {ref: tip for ref in oids if (tip := self._cache.get((register.repository, ref)))}
         commits = {tip.oid: tip for tip in cached.values()}
-        if missing := {ref: oid for ref, oid in oids.items() if oid not in commits}:
+        missing = {ref: oid for ref, oid in oids.items() if oid not in commits}
+        if missing:
             commits |= await self._load(register, sorted(missing.values()), cached.get(min(missing)))
         for ref, oid in oids.items():
             self.remember(register.repository, ref, commits[oid])

@@ -57,7 +57,8 @@ async def of_commits(store: MetadataStore, register: Register, commits: Collecti
 
 
 async def has_statuses(store: MetadataStore, register: Register, commit: str) -> bool:
-    tip = (await store.loader.tips(register, [ref := _ref_of(commit)]))[ref]
+    ref = _ref_of(commit)
+    tip = (await store.loader.tips(register, [ref]))[ref]
     return any(_beginning(commit) in message for message in chains.messages_of(tip))
 
 

@@ -103,13 +103,15 @@ class MetadataStore:
         self.loader = Loader(storage, contents)
 
     def check_level(self) -> None:
-        if refusal := Feature.METADATA.refusal("storing statuses and releases", self._storage.journal.levels.current.active):
+        refusal = Feature.METADATA.refusal("storing statuses and releases", self._storage.journal.levels.current.active)
+        if refusal:
             raise UpgradeRefused(refusal)
 
     async def check(self, register: Register, edit: Edit[Any], more_bytes: int) -> None:
         """Raises if the edit would be refused now, or if it exceeds a quota together with ``more_bytes``. Writes nothing."""
         write = _Write(edit, alone=True)
-        if built := await self._build(register, [write], tight=True):
+        built = await self._build(register, [write], tight=True)
+        if built:
             await self._quotas.check(register.repository, size_of(built.pack) + more_bytes)
         elif isinstance(write.result, EditRefused):
             raise write.result
@@ -149,7 +151,8 @@ class MetadataStore:
         try:
             await asyncio.sleep(random.uniform(0, PAUSE_S) if is_retry else 0)
             register = await self._reads.read(name, Consistency.LINEARIZABLE if is_retry else Consistency.LOCAL)
-            if not (built := await self._build(register, batch, tight=False)):
+            built = await self._build(register, batch, tight=False)
+            if not built:
                 return
             try:
                 reservation = await self._quotas.reserve(name.key, size_of(built.pack))
@@ -158,13 +161,15 @@ class MetadataStore:
                     for write in batch:
                         write.alone = True
                     return
-                if not (built := await self._build(register, batch, tight=True)):
+                built = await self._build(register, batch, tight=True)
+                if not built:
                     return
                 is_exempt = isinstance(batch[0].applied, Applied) and batch[0].applied.exempt
                 reservation = await self._quotas.reserve(name.key, 0 if is_exempt else size_of(built.pack))
             with reservation:
                 outcome: Outcome | None
-                if (tag := batch[0].edit.tag) and tag.ref not in register.refs:
+                tag = batch[0].edit.tag
+                if tag and tag.ref not in register.refs:
                     outcome = await self._push(name, register, built, tag)
                 else:
                     outcome = await self._submit(name, by, register, txn, built)
@@ -188,7 +193,8 @@ class MetadataStore:
         attempt = Attempt(register, PackBuilder(register.object_format, now.best_ms), now, level, tight)
         build = partial(_built, attempt, old, compactions, batch)
         is_small = sum(map(size_bytes_of, old.values())) <= LOOP_BYTES_MAX and not any(compactions.values())
-        if not (built := build() if is_small else await asyncio.to_thread(build)):
+        built = build() if is_small else await asyncio.to_thread(build)
+        if not built:
             for write in batch:
                 write.result = write.applied if isinstance(write.applied, EditRefused) else None
         return built
@@ -254,7 +260,8 @@ class MetadataStore:
             inline_bytes = size_of(pack)
         else:
             await self._storage.store.stage_downloaded(pack, part)
-            if problem := await self._distributor.on_peers(register, (pack,), lambda line: None):
+            problem = await self._distributor.on_peers(register, (pack,), lambda line: None)
+            if problem:
                 return Outcome(OutcomeKind.ABORTED, txn, self._env.config.write_quorum, reason=problem, sent=False)
         after = register.deleted_at_version
         atomic = any(update.ref == TREE_LEVEL_REF for update in updates)

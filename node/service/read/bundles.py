@@ -202,7 +202,8 @@ class BundleCache:
         moved = {name: ref for name, oid in bundle.refs.items() if not (ref := register.refs.get(name)) or ref.oid != oid}
         if not moved:
             return True
-        if (tip := moved.pop(bundle.head, None)) is None or moved:
+        tip = moved.pop(bundle.head, None)
+        if tip is None or moved:
             return False
         await self._contents.folder(register)
         return await self._store.reader.contains(register.name, register.name, tip.oid, bundle.refs[bundle.head])

@@ -87,7 +87,8 @@ class Directory:
                 names = await self._below(text, reached) if is_prefix else self._exactly(RepoId(text))
                 reached = names[-1][0] if is_prefix and names else None
                 page += names
-                if (work := work + max(len(names), PREFIX_COST if is_prefix else NAME_COST)) >= NAMES:
+                work = work + max(len(names), PREFIX_COST if is_prefix else NAME_COST)
+                if work >= NAMES:
                     yield page
                     page = []
                     work = 0
@@ -140,7 +141,8 @@ class Directory:
         try:
             found = await locator.find(name.key, fresh=True)
         except ReadUnavailable:
-            if not (found := await locator.find(name.key)).exists:
+            found = await locator.find(name.key)
+            if not found.exists:
                 raise
         if not found.exists:
             raise RepositoryAbsent("the repository does not exist")
@@ -208,7 +210,8 @@ class Directory:
         for repository in sorted(repositories):
             if repository > reached:
                 just_before = f"{repository[:-1]}{chr(ord(repository[-1]) - 1)}\x7f"
-                if not (page := await self._storage.journal.repositories(just_before, ROWS)):
+                page = await self._storage.journal.repositories(just_before, ROWS)
+                if not page:
                     break
                 rows.update((row.repository, row) for row in page)
                 reached = page[-1].repository

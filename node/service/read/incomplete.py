@@ -17,6 +17,7 @@ def unfinished_command(register: Register) -> str:
 
 def why_incomplete(register: Register) -> str:
     """Returns the refusal for a client, or an empty string if the repository is complete."""
-    if not (command := unfinished_command(register)):
+    command = unfinished_command(register)
+    if not command:
         return ""
     return f"the repository is incomplete until '{command}' has finished; if that command was interrupted, run it again"

@@ -116,7 +116,8 @@ class Reads:
             if not replica or replica.may_be_outdated or self._majority.has_answered(replica.voters, began_at):
                 return
             delay_s = ROUND_TRIPS * self._peers.heartbeats.slowest_round_trip_s(replica.voters.nodes)
-            if (left_s := began_at + delay_s - self._clock.now()) > 0:
+            left_s = began_at + delay_s - self._clock.now()
+            if left_s > 0:
                 timer = asyncio.get_running_loop().call_later(left_s + silent_s, expire)
             else:
                 deadline.reschedule(0)

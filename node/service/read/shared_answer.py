@@ -200,7 +200,8 @@ class SharedAnswer:
                 async with asyncio.timeout(None if self._end else NOTICE_S):
                     await self._moved.wait()
             except TimeoutError:
-                if (before := self._before(self)) is not None:
+                before = self._before(self)
+                if before is not None:
                     return Waiting(before)
 
     def reader_advanced(self) -> None:

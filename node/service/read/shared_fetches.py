@@ -200,7 +200,8 @@ class Fetches:
             answer.shared = lately
             self._alive[answer] = asyncio.create_task(self._make(answer, make, ready))
         answer.clients.add(client)
-        if (timer := self._kept.pop(answer, None)) is not None:
+        timer = self._kept.pop(answer, None)
+        if timer is not None:
             timer.cancel()
         self._requested_at[key] = self._clock.now()
         return AnswerReader(answer, self._clock, self._left, partial(doubt, "a client hung up in the middle of an answer"))
@@ -248,7 +249,8 @@ class Fetches:
             self._drop(answer)
 
     def _drop(self, answer: SharedAnswer) -> None:
-        if (timer := self._kept.pop(answer, None)) is not None:
+        timer = self._kept.pop(answer, None)
+        if timer is not None:
             timer.cancel()
         self._alive.pop(answer, None)
         if self._answers.get(answer.key) is answer:

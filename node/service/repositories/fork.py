@@ -123,7 +123,8 @@ class Forks:
         async with self._limiter.turn(name.key, client_of((await admit()).name)), AsyncExitStack() as stack:
             await require_local(source.key)
             parent = await self.reads.read(source, Consistency.LINEARIZABLE)
-            if incomplete := why_incomplete(parent):
+            incomplete = why_incomplete(parent)
+            if incomplete:
                 raise RepositoryIncomplete(f"{source} cannot be forked: {incomplete}")
             if len(parent.packs) > PACKS_PER_REQUEST_MAX:
                 raise ReadUnavailable(
@@ -235,9 +236,10 @@ class _Filling:
         unlinked = await replica.packs.link(packs, parent.repository)
         copied(sum(map(size_of, unlinked)))
         problem = await replica.packs.stage(unlinked, (), source=parent.repository)
-        if problem := problem or await self._forks.distributor.on_peers(
+        problem = problem or await self._forks.distributor.on_peers(
             replica.register, packs, lambda _: None, parent=self._parent.repository, copied=copied
-        ):
+        )
+        if problem:
             self._fail(problem)
 
     async def _submit(self, kind: ChangeKind, **parts: Any) -> Outcome:

@@ -104,7 +104,8 @@ class NameService:
                 with self._writer.unlisted():
                     return await self._edits.create(name, by=by, head=head, key=key, parent=source, object_format=object_format)
             actor = (await admit()).name
-            if done := await self._done_before(ChangeKind.CREATE, name, key):
+            done = await self._done_before(ChangeKind.CREATE, name, key)
+            if done:
                 return done
             restores = (key or "").startswith(RESTORE_KEY_PREFIX) and self._is_cluster_admin(who)
             await self.transitions.change(actor, await self._reservation(name, parent, home, writer, restores), admit)
@@ -172,7 +173,8 @@ class NameService:
 
     async def _unused(self, name: RepositoryName) -> Listing | None:
         """Returns the listing of the last repository of this name, if it was moved to the trash without any other change."""
-        listing = self._catalog.get(repository := self._catalog.id_of(name.key))
+        repository = self._catalog.id_of(name.key)
+        listing = self._catalog.get(repository)
         if listing is None or listing.state != "trash" or listing.pending:
             return None
         found = await self._cluster.locator.find(repository, fresh=True)
@@ -202,7 +204,8 @@ class NameService:
             await self._writer.enable(actor)
             if key is not None:
                 await self._catalog.refresh()
-            if done := await self._done_before(ChangeKind.DELETE, requested_name(name), key):
+            done = await self._done_before(ChangeKind.DELETE, requested_name(name), key)
+            if done:
                 return done
             await self._check_exists(name)
             return await self._decided(name.key, who, edit, admit)
@@ -311,11 +314,13 @@ class NameService:
     async def _check_exists(self, name: RepositoryName) -> None:
         """Checks that the repository exists, and that enough of its voters are reachable to finish the change."""
         await self._reads.require_exists(name, Consistency.LINEARIZABLE)
-        if not (found := await self._cluster.locator.find(name.key, fresh=True)).exists:
+        found = await self._cluster.locator.find(name.key, fresh=True)
+        if not found.exists:
             raise RepositoryAbsent(f"repository {requested_name(name)} does not exist")
         down = sorted(self._cluster.peers.heartbeats.unanswering.intersection(found.voters.nodes))
         live = max(len(found.voters.nodes) - len(down), found.voters.majority)  # a majority has just answered
-        if live < (quorum := self._cluster.nodes.quorum(name.key, found.voters)):
+        quorum = self._cluster.nodes.quorum(name.key, found.voters)
+        if live < quorum:
             raise ReadUnavailable(f"quorum not reachable ({live}/{quorum}): {', '.join(down)} unreachable; nothing was sent")
 
     async def _decided(
@@ -361,7 +366,8 @@ class NameService:
             if listing.last and listing.last.key == key:  # the list may be ahead of this node's copy
                 with suppress(ReadRefused):
                     await self._reads.read(RepositoryName.parse(repository), Consistency.LINEARIZABLE)
-            if done := await self._writes.done_before(kind, RepositoryName.parse(repository), key):
+            done = await self._writes.done_before(kind, RepositoryName.parse(repository), key)
+            if done:
                 return done
             if listing.last and listing.last.key == key:  # this node has no copy of the repository's history
                 raise RepositoryAbsent(f"{name} was already deleted by a request with this idempotency key")

@@ -99,7 +99,8 @@ class OwnerRenames:
         found = []
         for former in checked:
             access = self._access.state
-            if isinstance(access.record(present := access.present_owner(former)), User | Group) and self._remains(former):
+            present = access.present_owner(former)
+            if isinstance(access.record(present), User | Group) and self._remains(former):
                 found.append((former, present))
             await asyncio.sleep(0)
         return found, checked[-1] if len(checked) == limit else None
@@ -114,7 +115,8 @@ class OwnerRenames:
         if tags and access.present_owner(new) != old:
             if self._live(new, "") or self._trashed(new):
                 raise RecordRefused(f"the name {new} already owns repositories: choose another one, or transfer or purge them")
-            if issuers := self.issuers_of(new):
+            issuers = self.issuers_of(new)
+            if issuers:
                 advice = "choose another name, or add that mapping only after the rename"
                 raise RecordRefused(f"in node.toml, the issuer {issuers[0]} maps a group to {new}: {advice}")
         return tags

@@ -67,7 +67,8 @@ class NodeSnapshots:
         rows = await self._rows(ids)
         found = []
         for key in ids:
-            if (listing := catalog.get(key)) or key == ACCESS_REPOSITORY.key:
+            listing = catalog.get(key)
+            if listing or key == ACCESS_REPOSITORY.key:
                 state, first = (listing.state, listing.voters) if listing else ("live", catalog.founders)
                 position, voters = (rows[key].position, rows[key].voters) if key in rows else (ORIGIN, None)
                 gaps = self._storage.fence.unrestored(key), key in self._transfers.unfilled
@@ -161,12 +162,14 @@ class NodeSnapshots:
     async def _bytes(self, register: Register, pack: PackRef) -> AsyncIterator[bytes]:
         """Streams a pack and its index. A failure truncates the stream, and the client detects this by size and checksum."""
         store = self._storage.store
-        if inline := next(iter(store.inline([pack])), None) or await self._storage.journal.inline_pack(pack):
+        inline = next(iter(store.inline([pack])), None) or await self._storage.journal.inline_pack(pack)
+        if inline:
             yield inline.pack + inline.index
             return
         try:
             for index in (False, True):
-                if (stream := await store.reader.open_pack(register.name, pack, index, 0)) is None:
+                stream = await store.reader.open_pack(register.name, pack, index, 0)
+                if stream is None:
                     return
                 try:
                     async for chunk in stream:

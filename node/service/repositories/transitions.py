@@ -136,7 +136,8 @@ class Transitions:
             async for repository in catalog.expiring(0, now.earliest_ms):
                 await self._attend(repository, self._erased_if_due)
             async for repository in catalog.expiring(now.latest_ms + catalog.lists.trash_days * DAY_MS, inf):
-                if (listing := catalog.get(repository)) and listing.last and now.ahead(listing.last.at_ms - AGREE_MS):
+                listing = catalog.get(repository)
+                if listing and listing.last and now.ahead(listing.last.at_ms - AGREE_MS):
                     await self._attend(repository, lambda each, access, now: naming.redated(access.lists, each, now.latest_ms))
 
     async def _attend(self, repository: RepoId, edit: Callable[[RepoId, AccessState, Now], Tags] | None = None) -> None:

@@ -42,13 +42,15 @@ async def lacking_files(
     """Returns the large files that the push needs and the repository lacks. ``adopt`` first adds files from related
     repositories. Only new pointers count, because git also copies existing objects into a pack as delta bases. If ``with_git``
     is false, the pack is searched only if it can be read in memory."""
-    if not (pointers := await quarantine.pointers(with_git=with_git)):
+    pointers = await quarantine.pointers(with_git=with_git)
+    if not pointers:
         return set()
     register = (await replicas.get(name.key)).register
     if any(file not in register.files for file in pointers.values()):
         await revalidation.moved()
         register = (await replicas.get(name.key)).register
-    if not (lacking := {oid: file for oid, file in pointers.items() if file not in register.files}):
+    lacking = {oid: file for oid, file in pointers.items() if file not in register.files}
+    if not lacking:
         return set()
     staying = [each.pack for each in register.packs.values() if each.version > register.marked]
     known = await quarantine.known(lacking, staying)

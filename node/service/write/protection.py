@@ -136,7 +136,8 @@ class Protector:
     async def admit_head(self, name: RepositoryName, by: Credential) -> Who:
         """Raises ``AccessRefused`` unless the client may choose the default branch."""
         who = await self._access.require(by, Right.ADMIN, name.key)
-        if "HEAD" in (owners := inherited(self._access.state, name.key)).rules:
+        owners = inherited(self._access.state, name.key)
+        if "HEAD" in owners.rules:
             await require_lift(self._access, by, owners, "change the default branch")
         return who
 

@@ -140,7 +140,8 @@ class Pushes:
         push = _Push(request, pusher, revalidation, txn, updates, refusals, Stopwatch("judge", 0.0), object_format)
         if await self._refuses_format(push):
             await revalidation.moved()  # this node may still have an earlier repository of the same name
-            if reason := await self._refuses_format(push):
+            reason = await self._refuses_format(push)
+            if reason:
                 return _rejected(txn, refusals | {update.ref: reason for update in updates}, reason)
         try:
             async with request.wait.interruptible("the check of its pack"):

@@ -85,7 +85,8 @@ class QuotaService:
         """Raises ``QuotaExceeded`` if ``size_bytes`` would exceed a quota, or another ``NodeError`` if the usage is unknown."""
         if size_bytes and await self._refusal(repository, size_bytes, fresh=False):
             await self._access.try_refresh()  # the quota may just have been raised
-            if refusal := await self._refusal(repository, size_bytes, fresh=True):
+            refusal = await self._refusal(repository, size_bytes, fresh=True)
+            if refusal:
                 raise QuotaExceeded(refusal)
 
     async def usage(self, name: str) -> QuotaUsage:
@@ -112,7 +113,8 @@ class QuotaService:
         if not catalog.complete:
             return await self._count_here(name)
         if "/" in name:
-            return await self._sum([each] if (each := catalog.lists.holder(name)) else [], exact=exact)
+            each = catalog.lists.holder(name)
+            return await self._sum([each] if each else [], exact=exact)
         present, *former = self._access.state.names_of(name)  # a repository that moves meanwhile is counted, perhaps twice
         return sum([await self._count_below(each, exact=exact) for each in (*former, present)])
 
@@ -162,7 +164,8 @@ class QuotaService:
         for name in limits:
             await self._recount(name, fresh=fresh)
         for name, limit in limits.items():  # there must be no await between this check and the reservation
-            if (used := self._tallies[name].used_bytes) + size_bytes > limit:
+            used = self._tallies[name].used_bytes
+            if used + size_bytes > limit:
                 return (
                     f"quota exceeded: {name} uses {size_text(used)} of {size_text(limit)}, and this needs "
                     f"{size_text(size_bytes)} more; free some space, or ask a cluster admin"

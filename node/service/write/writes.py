@@ -157,7 +157,8 @@ class Writes:
         actor = (await admit()).name
         register = await self._reads.read(name, Consistency.LINEARIZABLE)
         txn = self._env.entropy.txn_id()
-        if obstacle := obstacle_to_collection(self._env.config, self._storage.store, register):
+        obstacle = obstacle_to_collection(self._env.config, self._storage.store, register)
+        if obstacle:
             return Outcome(OutcomeKind.REJECTED, txn, reason=obstacle, sent=False)
         try:
             keeps_from = (
@@ -179,7 +180,8 @@ class Writes:
 
     def recordable(self, object_format: ObjectFormat | None) -> ObjectFormat | None:
         """Returns the object format to record at creation. Raises ``RecordRefused`` if the cluster level is too low for it."""
-        if not (refusal := Feature.SHA256.refusal("a SHA-256 repository", self._storage.journal.levels.current.active)):
+        refusal = Feature.SHA256.refusal("a SHA-256 repository", self._storage.journal.levels.current.active)
+        if not refusal:
             return object_format
         if object_format not in (None, ObjectFormat.SHA1):
             raise RecordRefused(refusal)
@@ -296,7 +298,8 @@ class Writes:
         quorum = self._cluster.nodes.quorum(name.key, voters)
         if not replica.votes or (confirmed and quorum <= voters.majority):
             return ""
-        if (refusal := self._cluster.peers.missing_quorum(voters.nodes, quorum)) or confirmed:
+        refusal = self._cluster.peers.missing_quorum(voters.nodes, quorum)
+        if refusal or confirmed:
             return refusal
         try:
             with suppress(VotersChanged):
@@ -326,7 +329,8 @@ class Writes:
                 await self._cluster.catalog.refresh()
             elif outcome.code is Reason.GC_BEGAN and outcome.kind is OutcomeKind.REJECTED and (revalidate := write.revalidate):
                 write = await self._with_next_txn(write, outcome)
-                if isinstance(revalidated := await revalidate(write.request.txn), Outcome):
+                revalidated = await revalidate(write.request.txn)
+                if isinstance(revalidated, Outcome):
                     return revalidated
                 write = replace(revalidated, tries=write.tries)
             else:
@@ -353,7 +357,8 @@ class Writes:
         txn = write.request.txn
         clock = self._env.clock
         write = write if write.watch else replace(write, watch=Stopwatch("queue", clock.now()))
-        if problem := await self._refusal(write):
+        problem = await self._refusal(write)
+        if problem:
             return problem
         turn = self.limiter.turn(name.key, client_of(write.request.actor), clock.now() - began_at)
         async with AsyncExitStack() as slot:
@@ -385,7 +390,8 @@ class Writes:
             check_name_level(repository, self._storage.journal.levels.current.active)
         if config.me not in voters.nodes and not self._cluster.nodes.from_list:
             return Outcome(OutcomeKind.ABORTED, txn, reason="this node is not a voter of this repository", sent=False)
-        if problem := self._disk.refuses(repository, write.kind):
+        problem = self._disk.refuses(repository, write.kind)
+        if problem:
             return Outcome(OutcomeKind.ABORTED, txn, config.write_quorum, reason=problem, sent=False)
         return None
 

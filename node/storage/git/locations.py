@@ -61,7 +61,8 @@ class Locations:
         known = self.spelling.get(key, key)
         if self.find(known) is not None:
             return known
-        if (found := next(iter(self.namesakes(key)), None)) is not None:
+        found = next(iter(self.namesakes(key)), None)
+        if found is not None:
             self.spelling[key] = found
         return found
 

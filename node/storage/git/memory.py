@@ -76,7 +76,8 @@ def _bytes_of(groups: Collection[int]) -> Counter[int]:
         return held
     for pid in pids:
         with suppress(OSError, psutil.Error):  # the process has exited, or belongs to another user
-            if (group := os.getpgid(pid)) in groups:
+            group = os.getpgid(pid)
+            if group in groups:
                 memory = psutil.Process(pid).memory_info()
                 held[group] += memory.rss - memory.shared
     return held

@@ -89,7 +89,8 @@ class Repositories:
     def clear(self, register: Register) -> None:
         """Removes what is left of a deleted repository that had the same name. Keeps the packs that ``register`` lists."""
         with self.writes.writing(register.name):
-            if (name := self.locations.spelled(register.repository)) is None:
+            name = self.locations.spelled(register.repository)
+            if name is None:
                 return
             folder = self.locations.need(name)
             touched = self.writes.touched_of(name)

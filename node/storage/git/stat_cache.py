@@ -149,7 +149,8 @@ class StatCache:
 def _files(folder: Path) -> Iterable[tuple[str, int]]:
     """Lists the files that git reads in a repository created by this program."""
     for name in (*FOLDERS, *ALWAYS):
-        if (seen := signature(folder / name)) != GONE:
+        seen = signature(folder / name)
+        if seen != GONE:
             yield name, seen
     for name in _names(folder / "objects" / "pack"):
         if name.endswith(PACKS):

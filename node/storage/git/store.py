@@ -155,7 +155,8 @@ class DiskObjects:
                 return None
             if not self._stage.add_tiny(list(zip(packs, along, strict=True))):
                 return None
-        if len(held := self.inline(packs)) < len(packs):
+        held = self.inline(packs)
+        if len(held) < len(packs):
             return None
         self._stage.hold(change, packs)
         return held

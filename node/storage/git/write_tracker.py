@@ -87,7 +87,8 @@ class WriteTracker:
             folder = self._locations.find(name) or self._locations.path(name)
         except WrongKind:
             return Suspicion(True)
-        if not (found := self.stat_cache.suspicion(name, folder)):
+        found = self.stat_cache.suspicion(name, folder)
+        if not found:
             return found
         with self.lock(name):
             return self.stat_cache.suspicion(name, folder)

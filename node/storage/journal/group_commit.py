@@ -328,7 +328,8 @@ class GroupCommit:
 
     def _check_files(self) -> None:
         """Raises ``StorageError`` if the transaction was written to a file that will never be read again."""
-        if reason := self._moved():
+        reason = self._moved()
+        if reason:
             self.lose(reason)
             raise StorageError(reason)
 

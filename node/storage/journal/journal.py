@@ -235,7 +235,8 @@ class SqliteJournal:
         with suppress(StorageError):  # the writer records the failure
             await self._writer.submit(lambda db: None)  # the writer checks the files after every transaction, even an empty one
             return
-        if (reason := await asyncio.to_thread(self.path_guard.moved)) and not self._closed:
+        reason = await asyncio.to_thread(self.path_guard.moved)
+        if reason and not self._closed:
             self._writer.lose(reason)
 
     @property

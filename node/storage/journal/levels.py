@@ -95,7 +95,8 @@ def _prepare(db: sqlite3.Connection, level: int) -> None:
     old, *owner, checksum = db.execute("SELECT schema, node, cluster, journal, incarnation, sum FROM identity").fetchone()
     if checksum != row_sum("identity", old, *owner):
         raise JournalDamaged(None, DamagedPart.DATABASE, "the node identity does not match its checksum")
-    if (new := _last_format(level)) > old:
+    new = _last_format(level)
+    if new > old:
         apply_steps(db, old, new)
         db.execute("UPDATE identity SET schema = ?, sum = ?", (new, row_sum("identity", new, *owner)))
 

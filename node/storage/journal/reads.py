@@ -302,7 +302,8 @@ def register_of(
 
 def _indexed(db: sqlite3.Connection, repository: RepoId, version: int) -> HistoryEntry:
     """Reads the change that an index entry points to. If the change is missing, that is damage, not an uncommitted change."""
-    if (row := versions.at(db, repository, version)) is None:
+    row = versions.at(db, repository, version)
+    if row is None:
         raise JournalDamaged(repository, DamagedPart.HISTORY, "a committed change is missing", version)
     return _entry(row)
 

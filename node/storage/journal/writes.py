@@ -146,7 +146,8 @@ def check_step(before: AcceptorRecord, after: AcceptorRecord) -> None:
 def set_aside(db: sqlite3.Connection, repository: RepoId, aside: SetAside) -> None:
     row, _ = read_row(db, repository)
     row = row or RegisterRow(repository)
-    if (kept := harder(row.set_aside, aside)) != row.set_aside:
+    kept = harder(row.set_aside, aside)
+    if kept != row.set_aside:
         write_row(db, row.with_aside(kept))
 
 
@@ -259,7 +260,8 @@ def _mark_synced(db: sqlite3.Connection, repository: RepoId, synced: int) -> Non
     if row is None or (synced := min(synced, row.version)) <= row.synced:
         return
     write_row(db, row._replace(synced=synced))
-    if named := [sha256 for (sha256,) in db.execute(_USES_SYNCED, (repository,))]:
+    named = [sha256 for (sha256,) in db.execute(_USES_SYNCED, (repository,))]
+    if named:
         db.execute(_DROP_SYNCED_USES, (repository, repository))
         _drop_unused(db, named)
 

@@ -112,7 +112,8 @@ class S3Bucket:
             if answer.content_length != file.size_bytes - at:
                 raise BucketFailed("the file in the bucket has the wrong size")
             async for piece in answer.content.iter_chunked(PIECE_BYTES):
-                if wanted := piece[max(0, offset - at) :]:
+                wanted = piece[max(0, offset - at) :]
+                if wanted:
                     yield wanted
                 at += len(piece)
 
@@ -210,7 +211,8 @@ class S3Bucket:
         if code == "AccessDenied":
             action = "ListBucket" if answer.url.query else f"{answer.method.title()}Object"
             said += f" to s3:{action}"
-        return BucketFailed(f"{said}: {advice}" if (advice := self._credentials.advice(code)) else said)
+        advice = self._credentials.advice(code)
+        return BucketFailed(f"{said}: {advice}" if advice else said)
 
 
 async def _retried(send: Callable[[], Awaitable[aiohttp.ClientResponse]]) -> aiohttp.ClientResponse:
@@ -232,7 +234,8 @@ def _first_byte(answer: aiohttp.ClientResponse, offset: int) -> int:
     """Returns the position in the file at which the body begins. Raises ``BucketFailed`` if that is after ``offset``."""
     if (stated := answer.headers.get("Content-Range")) is None:
         return offset if answer.status == 206 else 0
-    if not (found := re.match(r"bytes[ =]([0-9]{1,19})-", stated)) or int(found[1]) > offset:
+    found = re.match(r"bytes[ =]([0-9]{1,19})-", stated)
+    if not found or int(found[1]) > offset:
         raise BucketFailed("the bucket sent another range than the requested one")
     return int(found[1])
 

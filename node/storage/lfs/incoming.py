@@ -42,7 +42,8 @@ class DiskIncomingFile:
         self.size_bytes += len(piece)
 
     def _append(self, piece: bytes) -> None:
-        write_all(descriptor := self._opened(), piece)
+        descriptor = self._opened()
+        write_all(descriptor, piece)
         start_write_back(descriptor, self.size_bytes, self.size_bytes + len(piece))
         self._hash.update(piece)
         if (self.size_bytes + len(piece)) // SYNC_BYTES > self.size_bytes // SYNC_BYTES:  # keeps the final sync short (L2)

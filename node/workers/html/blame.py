@@ -55,7 +55,8 @@ def show(git: Git, job: PageJob) -> PageResult:
 
 def _git_line_numbers(content: bytes, count: int) -> list[int]:
     """Maps displayed line numbers to git's line numbers. Git ends a line at every 0x0A byte, even inside a UTF-16 character."""
-    if not (charset := wide_charset(content)):
+    charset = wide_charset(content)
+    if not charset:
         return list(range(1, count + 1))
     lines = content.decode(charset, "replace").split("\n")
     return list(accumulate((1 + line.encode(charset).count(b"\n") for line in lines), initial=1))[:count]

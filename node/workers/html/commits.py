@@ -119,7 +119,8 @@ def _annotations(git: Git, job: PageJob, oid: str) -> bytes:
     for _ in range(NESTED_MAX):
         output, complete = git.limited_output("cat-file", "tag", oid, bytes_max=TAG_BYTES_MAX)
         content = decode(output)
-        if not (headers := _HEADERS.match(content)):
+        headers = _HEADERS.match(content)
+        if not headers:
             break
         text = content.partition("\n\n")[2].replace("\r\n", "\n")
         signed_at = max((found.start() for found in _SIGNATURE.finditer(text)), default=len(text))

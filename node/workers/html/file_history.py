@@ -36,7 +36,8 @@ def history_of(git: Git, commit: str, path: str, count: int) -> History:
             history.hurried = True  # the commits found so far are still worth showing
             break
         for added, parent in additions:
-            if earlier := _earlier_path(git, history, parent, added, path):
+            earlier = _earlier_path(git, history, parent, added, path)
+            if earlier:
                 history.renames[added] = earlier, path
                 # Omit this path's older commits. They belong to another file, or to this file before an earlier rename.
                 history.oids += oids if oids[-1] == added else _log(git, path, left, commit, f"^{parent}")[0]

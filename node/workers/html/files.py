@@ -121,7 +121,8 @@ def _folder(git: Git, job: PageJob, result: PageResult) -> None:
 
 
 def _render_readme(git: Git, job: PageJob, entry: Entry, result: PageResult) -> Markup | None:
-    if is_binary(content := git.blob(entry.oid, README_BYTES_MAX)):
+    content = git.blob(entry.oid, README_BYTES_MAX)
+    if is_binary(content):
         return None
     text = decode(content)
     if formats.is_rendered(entry.path):

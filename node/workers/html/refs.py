@@ -84,7 +84,8 @@ def _newest(git: Git, page: int, named: tuple[str, ...]) -> list[Ref]:
         Ref(name.lstrip("\n"), seconds(at), author[:200], subject[:400], kind, oid)
         for name, at, author, subject, kind, oid in rows
     ]
-    if not (unparsed := [ref for ref in refs if not ref.author and (ref.is_commit or ref.is_annotated)]):
+    unparsed = [ref for ref in refs if not ref.author and (ref.is_commit or ref.is_annotated)]
+    if not unparsed:
         return refs
     with git.reader() as reader:
         parsed = {ref: _with_author(ref, decode(reader.contents(ref.oid)[0] or b"")) for ref in unparsed}

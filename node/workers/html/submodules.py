@@ -29,6 +29,7 @@ def linked(git: Git, job: PageJob, entries: Sequence[Entry]) -> dict[str, Linked
 
 
 def _href(job: PageJob, url: str, commit: str) -> str:
-    if repository := repository_here(url, job.repository, job.own_urls):
+    repository = repository_here(url, job.repository, job.own_urls)
+    if repository:
         return Links(repository, commit, job.root).to("files")
     return page_elsewhere(url)

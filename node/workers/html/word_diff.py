@@ -44,7 +44,8 @@ def _between(tokens: Tokens, start: int, stop: int) -> Tokens:
 
 def _pair(*texts: str) -> list[range] | None:
     """Returns where two lines differ, as offsets in their visible text, unless they are too long or have little in common."""
-    if (longest := max(len(text) for text in texts)) > LENGTH_MAX:
+    longest = max(len(text) for text in texts)
+    if longest > LENGTH_MAX:
         return None
     sides = [_WORD.findall(text) for text in texts]
     begin = _common(*sides)

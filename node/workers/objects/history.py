@@ -69,7 +69,8 @@ def commit(git: Git, call: Call) -> CallResult:
 def compare(git: Git, call: Call) -> CallResult:
     base = git.commit_id(call.base_oid, call.base)
     head = git.commit_id(call.oid, call.rev)
-    if not (fork := merge_base(git, base, head)):
+    fork = merge_base(git, base, head)
+    if not fork:
         raise Absent(f"No common ancestor between {call.base} and {call.rev}.")
     if call.media == "diff":
         return result_of(git.output(*_DIFF, "-p", fork, head))

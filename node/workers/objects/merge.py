@@ -27,7 +27,8 @@ def merge(git: Git, call: Call) -> CallResult:
     if not fork:
         raise Refused(f"No common ancestor between {call.base} and {call.rev}.", "conflict")
     if fork == base:
-        check_changes(git, base, tree := parse(git, [head])[0].one("tree"))
+        tree = parse(git, [head])[0].one("tree")
+        check_changes(git, base, tree)
     else:
         tree = _merged(git, call, builder, base, head)
     made = builder.commit(tree, [base, head], Authored(message=asked.commit_message or f"Merge {asked.head} into {asked.base}"))

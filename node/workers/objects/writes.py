@@ -40,7 +40,8 @@ def delete_file(git: Git, call: Call) -> CallResult:
     asked = decoded(call.body, calls.DeleteFile)
     with git.reader() as reader:
         editor = TreeEditor(git, reader, call.oid)
-        if not (old := editor.get(call.path)):
+        old = editor.get(call.path)
+        if not old:
             raise Absent(f"Path {call.path} does not exist in {call.rev}.")
         _check_file(call.path, old, asked.sha)
         editor.delete(call.path)

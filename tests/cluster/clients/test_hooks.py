@@ -110,7 +110,8 @@ def test_a_webhook_can_be_added_used_and_removed(people: People, tmp_path: Path)
         people.types("eve", f"hook add ci {people.target}/other --repos eve/*")
         assert "answered 401" in people.types("eve", "hook test ci", ok=False).err, "the old secret is not hers"
         for path in ("/hooks", "/access", "/access/log"):
-            assert "eve/*" in (seen := people.sees("eve", path))
+            seen = people.sees("eve", path)
+            assert "eve/*" in seen
             assert "bob" not in seen
         cluster.cli("access", "import", str(tmp_path / "export"), "--yes")
         assert people.types("bob", "hook test ci").out == "ci: the receiver answered 204\n", "an import keeps the secret"

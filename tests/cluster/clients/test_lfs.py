@@ -60,7 +60,8 @@ def test_an_interrupted_download_resumes_and_a_corrupt_copy_is_replaced(direct: 
     track(work, logo=logo)
     work.git("push", direct.url(1, name), "main")
     copy = direct.clone(2, name, tmp_path / "copy")
-    (partial := copy.path / ".git/lfs/incomplete").mkdir(parents=True)
+    partial = copy.path / ".git/lfs/incomplete"
+    partial.mkdir(parents=True)
     (partial / f"{file_of(logo).sha256}.part").write_bytes(logo[:700_000])
     assert urlopen(f"{direct.url(2)}/{name}/raw/main:logo.psd", timeout=PATIENCE_S).read() == logo
     assert "server accepted resume download request" in copy.git("lfs", "fetch", GIT_TRACE="1").err
@@ -167,7 +168,8 @@ def test_a_fork_survives_the_deletion_of_its_parent(direct: Cluster, work: Work,
     work.git("tag", "-a", "-m", "first", "v1")
     work.git("push", direct.url(1, parent), "main", "v1")
     version = direct.agree(parent)
-    said = direct.cli("repo", "fork", parent, fork := f"{parent}-fork").out
+    fork = f"{parent}-fork"
+    said = direct.cli("repo", "fork", parent, fork).out
     assert said == f"created {fork} from version {version} of {parent}: 1 branch, 1 tag, 1 large file, 0 bytes copied\n"
     direct.agree(fork)
     for node in NODES:

@@ -27,7 +27,8 @@ def test_clients_of_the_load_balancer_do_not_notice_a_stopped_node(tmp_path, mon
     ca = str(tmp_path / "cert.pem")
     machines = Machines(tmp_path, access="tokens")
     monkeypatch.setenv("SSL_CERT_FILE", ca)
-    https, ssh, *behind = range(start := base_port(5), start + 5)
+    start = base_port(5)
+    https, ssh, *behind = range(start, start + 5)
     (config,) = (block for block in PAGE.read_text().split("```") if "listen https" in block)
     config = config.replace(" :443", f" 127.0.0.1:{https}").replace(" :3021", f" 127.0.0.1:{ssh}")
     for number, url in enumerate(machines.urls):

@@ -112,7 +112,8 @@ def add_large_file(work: Work, name: str) -> bytes:
 @pytest.mark.timeout(1200)
 def test_an_organization_is_migrated_from_gitea_and_later_updated(tmp_path: Path) -> None:
     need("git-lfs")
-    if not (program := shutil.which("gitea") or shutil.which("gitea", path=Path(sys.prefix, "gitea", "bin"))):
+    program = shutil.which("gitea") or shutil.which("gitea", path=Path(sys.prefix, "gitea", "bin"))
+    if not program:
         pytest.skip("Gitea is not installed; run: make gitea")
     names = [f"acme/r{number}" for number in range(REPOSITORIES)]
     private = set(names[1::3])

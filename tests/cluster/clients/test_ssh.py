@@ -92,7 +92,8 @@ def test_plink_clones_fetches_and_pushes(ssh: SshCluster, name: str, work: Work,
     host_key = fingerprint_of_line(read_host_keys(ssh.home / "node-1" / "ssh.key")[0].public)
     plink = f"plink -batch -i {tmp_path}/id.ppk -hostkey {host_key}"
     git("clone", ssh.url(2, name), "copy", cwd=tmp_path, GIT_SSH_COMMAND=plink)
-    tip = diverge(ssh, name, work, copy := Work(tmp_path / "copy"))
+    copy = Work(tmp_path / "copy")
+    tip = diverge(ssh, name, work, copy)
     assert "version 2" not in copy.git("fetch", GIT_SSH_COMMAND=plink, GIT_TRACE_PACKET="1").err
     copy.git("push", ssh.url(3, name), "main:theirs", GIT_SSH_COMMAND=plink)
     check(ssh, name, copy, tip)
@@ -104,7 +105,8 @@ def test_libgit2_clones_fetches_and_pushes(ssh: SshCluster, name: str, work: Wor
     need("/usr/lib/python3/dist-packages/pygit2")
     command = ["/usr/bin/python3", "-c", LIBGIT2, ssh.url(2, name), ssh.url(3, name), str(ssh.folder / "id")]
     run([*command, "clone"], git_environment(), tmp_path)
-    tip = diverge(ssh, name, work, copy := Work(tmp_path / "copy"))
+    copy = Work(tmp_path / "copy")
+    tip = diverge(ssh, name, work, copy)
     run([*command, "fetch and push"], git_environment(), tmp_path)
     check(ssh, name, copy, tip)
 
@@ -114,14 +116,16 @@ def test_libgit2_clones_fetches_and_pushes(ssh: SshCluster, name: str, work: Wor
 def test_jgit_clones_fetches_and_pushes_with_a_deploy_key(ssh: SshCluster, name: str, work: Work, tmp_path: Path) -> None:
     """JGit supports only ECDSA and AES-CTR, and keeps its side of the channel open until it gets the report (S5)."""
     need("jgit", "java")
-    (keys := tmp_path / ".ssh").mkdir()
+    keys = tmp_path / ".ssh"
+    keys.mkdir()
     new_key(keys / "id_rsa", ec.generate_private_key(ec.SECP256R1()), PrivateFormat.TraditionalOpenSSL)
     ssh.cli("key", "add", str(keys / "id_rsa.pub"), "--repo", name)
     (keys / "known_hosts").write_text((ssh.folder / "known_hosts").read_text())
     jars = ":".join(f"/usr/share/java/{jar}.jar" for jar in JARS.split())
     jgit = ["java", "-XX:TieredStopAtLevel=1", f"-Duser.home={tmp_path}", "-cp", jars, "org.eclipse.jgit.pgm.Main"]
     run([*jgit, "clone", ssh.url(2, name), "copy"], git_environment(), tmp_path)
-    tip = diverge(ssh, name, work, copy := Work(tmp_path / "copy"))
+    copy = Work(tmp_path / "copy")
+    tip = diverge(ssh, name, work, copy)
     run([*jgit, "fetch"], git_environment(), copy.path)
     run([*jgit, "push", ssh.url(3, name), "main:refs/heads/theirs"], git_environment(), copy.path)
     check(ssh, name, copy, tip)
@@ -174,7 +178,8 @@ def test_host_keys_are_rotated_without_disrupting_clients(ssh: SshCluster, tmp_p
     """OpenSSH learns new keys only if known_hosts lists all old keys under one host name. Other setups need an edit (S8)."""
     file = ssh.home / "node-3" / "ssh.key"
     known = tmp_path / "known_hosts"
-    known.write_text(before := "".join(f"cluster {key.public}\n" for key in read_host_keys(file)))
+    before = "".join(f"cluster {key.public}\n" for key in read_host_keys(file))
+    known.write_text(before)
     by_name = f"{ssh_command(tmp_path, str(ssh.folder / 'id'))} -o HostKeyAlias=cluster -o UpdateHostKeys=yes"
 
     def connect_to_all() -> None:

@@ -150,7 +150,8 @@ def test_recovery_from_empty_volumes_and_from_backups(operator):
 def test_recovery_from_lost_voters(operator):
     def create_on(*voters):
         for number in range(40):
-            operator.create(name := f"acme/web-{number}")
+            name = f"acme/web-{number}"
+            operator.create(name)
             if set(voters) <= set(json.loads(operator.run(f"gitquorum repo where {name} --json").output)["voters"]):
                 return name
         pytest.fail(f"no repository has the voters {voters}")

@@ -127,7 +127,8 @@ def test_a_machine_is_rescued_renamed_backed_up_restored_and_uninstalled(machine
     assert first.run("schedule-backup", str(backup), "--keep", "2").code == 0
     with urlopen(f"http://127.0.0.1:{metrics_port}/metrics") as scraped:
         assert "\ngitquorum_backup_age_seconds " in scraped.read().decode()
-    schedule = json.loads((record := first.folder / "backup-schedule.json").read_text())
+    record = first.folder / "backup-schedule.json"
+    schedule = json.loads(record.read_text())
     record.write_text(json.dumps(schedule | {"good_at_s": schedule["good_at_s"] - 27 * 3600}))
     advice = "# on 127.0.0.1: systemctl start gitquorum-backup"
     wait(lambda: advice in second.run("doctor").out, 60, "doctor reports the overdue backup", 2)

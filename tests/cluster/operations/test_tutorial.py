@@ -34,7 +34,8 @@ def clone(tmp_path: Path) -> Iterator[Path]:
     for made in (folder, tmp_path / "home", tmp_path / "tmp"):
         made.mkdir()
     (tmp_path / "home" / ".gitconfig").write_text(GITCONFIG)
-    (keys := tmp_path / "home" / ".ssh").mkdir()
+    keys = tmp_path / "home" / ".ssh"
+    keys.mkdir()
     new_key(keys / "id_ed25519")
     put_ssh(tmp_path / "bin", ssh_command(keys, "id_ed25519"))
     for entry in ROOT.iterdir():

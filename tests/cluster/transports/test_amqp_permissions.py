@@ -295,7 +295,8 @@ def in_the_end(attempt: Callable[[], str], wanted: str) -> str:
 
 
 def test_the_broker_refuses_guest_logins_and_ui_logins_by_nodes(broker: Broker) -> None:
-    if not (source := sources().users) or not source.killable:
+    source = sources().users
+    if not source or not source.killable:
         pytest.skip("who else has an account on a broker that was given is not ours to say")
     words = refused_when_opening(f"amqp://guest:guest@{broker.host}:{broker.amqp_port}/{VHOST}")
     told(broker, GUEST, ACCESS_REFUSED, words)

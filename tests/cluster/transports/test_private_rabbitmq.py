@@ -61,7 +61,8 @@ def test_another_process_can_stop_and_restart_the_broker_on_the_same_ports(serve
 
 def test_a_failed_broker_start_is_explained_and_leaves_no_process(server: PrivateRabbitmq, tmp_path, monkeypatch) -> None:
     """A script takes the place of RabbitMQ, which would boot for many seconds before it failed. The port mapper is real."""
-    (script := tmp_path / "rabbitmq-server").write_text("#!/bin/sh\necho 'Error: invalid definitions'\nexit 3\n")
+    script = tmp_path / "rabbitmq-server"
+    script.write_text("#!/bin/sh\necho 'Error: invalid definitions'\nexit 3\n")
     script.chmod(0o755)
     monkeypatch.setattr("node.command.local.rabbitmq.server_script", lambda: script)
     with pytest.raises(RabbitmqRefused, match=r"exited with status 3: Error: invalid definitions"):

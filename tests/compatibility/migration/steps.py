@@ -41,7 +41,8 @@ async def values_after_start(data):
 def main(folder, every):
     structlog.configure(logger_factory=structlog.ReturnLoggerFactory())
     before = preserved(unpack(folder / "before") / JOURNAL)
-    points = interrupted(data := unpack(folder / "run"), None).points
+    data = unpack(folder / "run")
+    points = interrupted(data, None).points
     values = asyncio.run(values_after_start(data))
     faults = [
         watch.Fault(kind, call, number)

@@ -66,7 +66,8 @@ def test_the_migration_error_for_an_exposed_node_suggests_valid_settings(config,
 
 
 def test_the_up_command_configures_open_access_even_if_the_node_has_no_data(config, tmp_path):
-    (lost := tmp_path / "lost").mkdir()
+    lost = tmp_path / "lost"
+    lost.mkdir()
     (lost / "node.toml").write_text(config.read_text())
     prepare_migration(cluster_in(tmp_path, lost), output := Recorder())
     assert Config.from_file(lost / "node.toml").access == "open"

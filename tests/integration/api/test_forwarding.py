@@ -360,7 +360,8 @@ async def test_a_node_that_builds_its_index_lets_another_node_check_the_rights(s
     eve = await site.account("eve")
     rights = site.cluster[node].service.access
     follower = site.cluster[node].service.access._follower
-    monkeypatch.setattr(follower, "_building", building := asyncio.Future())
+    building = asyncio.Future()
+    monkeypatch.setattr(follower, "_building", building)
     with monkeypatch.context() as patch:
         for method in ("resolve", "decide"):
             patch.setattr(rights, method, lambda *_: pytest.fail("the index was needed"))
@@ -461,7 +462,8 @@ async def test_pre_receive_gets_the_options_of_a_forwarded_push_exactly_as_the_h
     plain = tmp_path / "plain.git"
     git("init", "--bare", str(plain), cwd=tmp_path)
     git("config", "receive.advertisePushOptions", "true", cwd=plain)
-    (hook := plain / "hooks" / "pre-receive").write_text(f"#!/bin/sh\nenv | grep -a ^GIT_PUSH_OPTION | sort >{seen}\n")
+    hook = plain / "hooks" / "pre-receive"
+    hook.write_text(f"#!/bin/sh\nenv | grep -a ^GIT_PUSH_OPTION | sort >{seen}\n")
     hook.chmod(0o755)
     odd = ["thaw=yes", "", "$(exit 1) `x` 'é' \udcff"]
     async with forwarding_site(tmp_path, pre_receive=hook, ssh_port=free_port_range(1), ssh_host_keys=tmp_path / "key") as site:

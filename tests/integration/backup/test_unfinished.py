@@ -61,7 +61,8 @@ def remove_notes(folder):
 
 @pytest.mark.parametrize("step", ["rebuild.Rebuild._create", "rebuild.upload_all"])
 def test_the_rerun_finishes_the_restore_from_the_backup_that_it_began_with(node, tmp_path, step):
-    interrupt(node, folder := tmp_path / "backups", step)
+    folder = tmp_path / "backups"
+    interrupt(node, folder, step)
     assert (1, "", "interrupted") in reasons(backup(node.url, folder, 1, Recorder()), "protected")
     assert restore(node.url, folder, Recorder())["restored"] == NAMES
     assert state(node) == node.saved
@@ -74,14 +75,16 @@ def test_the_rerun_lists_what_a_restore_has_left_out_if_it_died_before_its_repor
     backup(node.url, saved, None, Recorder())
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(node, "first", saved)
-        interrupt(node, folder := tmp_path / "backups", "report.Report.text")
+        folder = tmp_path / "backups"
+        interrupt(node, folder, "report.Report.text")
     backup(node.url, folder, 1, Recorder())
     assert "acme/web: public access" in restore(node.url, folder, Recorder())["left_out"]
 
 
 @pytest.mark.parametrize("step", ["protection.Protections.begin", "protection.Protections.finish"])
 def test_a_half_restored_repository_is_recognized_without_a_note(node, tmp_path, step):
-    interrupt(node, folder := tmp_path / "backups", step)
+    folder = tmp_path / "backups"
+    interrupt(node, folder, step)
     remove_notes(folder)
     for _ in range(2):
         assert (1, NAMES[0], "unfinished") in reasons(backup(node.url, folder, 1, Recorder()), "protected")
@@ -99,7 +102,8 @@ def state_of_first(node):
 
 
 def test_a_new_cluster_gets_the_complete_copy_of_a_half_restored_repository(node, tmp_path):
-    interrupt(node, folder := tmp_path / "backups", "rebuild.upload_all")
+    folder = tmp_path / "backups"
+    interrupt(node, folder, "rebuild.upload_all")
     node.do("PATCH", "/access", {"ada": {"kind": "user"}})
     backup(node.url, folder, 1, Recorder())
     with pytest.raises(CommandError, match="run the commands above"):

@@ -148,13 +148,15 @@ async def test_commands_follow_a_rename_or_say_that_there_was_one(tmp_path, caps
         for line in lines_of(READS):
             former, present = [(await shell.run(f"{line.format(**names)} --json")).out for names in (FORMER, PRESENT)]
             assert in_present_names(former) == in_present_names(present), line
-        (key := tmp_path / "key.pub").write_text(public_line())
+        key = tmp_path / "key.pub"
+        key.write_text(public_line())
         for line in lines_of(REFUSED):
             said = (await shell.run(line.format(**FORMER, key=key), code=3 if "repo delete" in line else 2)).err
             assert "renamed to" in said, line
 
         exported = (await shell.run("access export")).out
-        (file := tmp_path / "access.json").write_text(exported.replace('"corp/site": {', '"corp/web": {'))
+        file = tmp_path / "access.json"
+        file.write_text(exported.replace('"corp/site": {', '"corp/web": {'))
         await shell.run("repo rename corp/site corp/web")
         await shell.run("repo rename corp/web corp/site")
         assert "corp/web was renamed to corp/site" in (await shell.run(f"access import {file} --yes", code=2)).err

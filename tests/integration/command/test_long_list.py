@@ -147,7 +147,8 @@ async def check_github(here, root, bob):
     while path:
         page = await api("GET", path)
         names += (each["full_name"] for each in page.json)
-        links.append(path := "".join(re.findall(r'(/api/v3[^>]*)>; rel="next"', page.headers["link"])))
+        path = "".join(re.findall(r'(/api/v3[^>]*)>; rel="next"', page.headers["link"]))
+        links.append(path)
     assert names == sorted([*NAMES, "gitquorum/access"])
     assert links[0].endswith("page=2&after=2%3Aacme%2Fb")
     for query in ("page=3", "page=3&after=2:acme/b"):

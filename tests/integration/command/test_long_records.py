@@ -134,7 +134,8 @@ def test_the_commands_list_every_member_and_role(node, capsys):
 @pytest.mark.usefixtures("short_requests")
 def test_an_export_can_be_imported_in_several_requests(node, tmp_path, capsys):
     transfer.export(node.url)
-    (file := tmp_path / "access.json").write_text(printed(capsys))
+    file = tmp_path / "access.json"
+    file.write_text(printed(capsys))
     assert json.loads(file.read_text()) == RECORDS
     node.do("PATCH", "/access", {"staff": {"members": None}, WEB: {"tokens": None, "grants": {"p010": None, "p001": "admin"}}})
     transfer.import_(node.url, file, Recorder(), yes=True)

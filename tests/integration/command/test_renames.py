@@ -28,7 +28,8 @@ class Node:
 
 
 def diagnose(shell):
-    with acting_with(node := Node(shell.url, shell.token)):
+    node = Node(shell.url, shell.token)
+    with acting_with(node):
         return leftovers.unfinished_renames({node: {"ready": True}})
 
 

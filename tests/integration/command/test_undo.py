@@ -19,7 +19,8 @@ NUMBERS = count()
 @pytest.fixture(scope="module")
 def node(tmp_path_factory):
     folder = tmp_path_factory.mktemp("node")
-    (hook := folder / "hook").write_text("#!/bin/sh\nif grep -q banned; then echo not this name; exit 1; fi\n")
+    hook = folder / "hook"
+    hook.write_text("#!/bin/sh\nif grep -q banned; then echo not this name; exit 1; fi\n")
     hook.chmod(0o755)
     with operated(folder, pre_receive=hook, hook_targets=("https://ci.example.org",)) as node:
         node.work = node.server.work(commits=3)

@@ -28,14 +28,16 @@ def commit_large(node, path, content, *, lost=False):
     sha256 = hashlib.sha256(content).hexdigest()
     (path / "art.bin").write_text(f"version https://git-lfs.github.com/spec/v1\noid sha256:{sha256}\nsize {len(content)}\n")
     if not lost:
-        (folder := path / ".git/lfs/objects" / sha256[:2] / sha256[2:4]).mkdir(parents=True)
+        folder = path / ".git/lfs/objects" / sha256[:2] / sha256[2:4]
+        folder.mkdir(parents=True)
         (folder / sha256).write_bytes(content)
     node.commit(path, sha256)
     return sha256
 
 
 def install_git_lfs(tmp_path, monkeypatch, script):
-    (program := tmp_path / "git-lfs").write_text(f"#!/bin/sh\n{script}\n")
+    program = tmp_path / "git-lfs"
+    program.write_text(f"#!/bin/sh\n{script}\n")
     program.chmod(0o755)
     monkeypatch.setenv("PATH", f"{tmp_path}:{os.environ['PATH']}")
 

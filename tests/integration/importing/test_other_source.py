@@ -56,6 +56,7 @@ def test_an_import_cannot_be_updated_or_resumed_from_an_unrelated_source(tmp_pat
         assert refs_of(node.url, "acme/web") == {MAIN: first}
         rewritten = new_root(web, "rewritten")
         assert run(f"file://{web}", update=True, prune=True) == rewritten
-        newest = node.server.commit(moved := web.rename(web.with_name("moved")), "newest")
+        moved = web.rename(web.with_name("moved"))
+        newest = node.server.commit(moved, "newest")
         assert run(moved, update=True) == newest
         assert run(shop, update=True, prune=True, allow_unrelated=True) == unrelated

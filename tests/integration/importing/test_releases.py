@@ -43,7 +43,8 @@ class GitHub:
     def release(self, number, tag, *assets, **fields):
         times = {"created_at": CREATED, "published_at": None if fields.get("draft") else PUBLISHED}
         made = {"id": number, "tag_name": tag, "body": "Notes", "author": {"login": "mona"}, "assets": list(assets)}
-        self.releases.insert(0, made := made | times | fields)
+        made = made | times | fields
+        self.releases.insert(0, made)
         return made
 
     def asset(self, number, name, content, **fields):

@@ -78,7 +78,8 @@ async def test_a_bitmap_is_built_and_rebuilt_as_the_repository_grows(tmp_path: P
 async def test_the_regular_index_rewrite_keeps_the_bitmap(tmp_path: Path) -> None:
     async with one_repository((A,), disks=tmp_path, **LARGE) as cluster:
         await grown(cluster, None, 300)
-        before = bitmap_of(folder := await covered(cluster, 1))
+        folder = await covered(cluster, 1)
+        before = bitmap_of(folder)
         store = cluster[A].store
         assert store._repositories.indexes.index_packs(store._git, str(NAME)) == ""
         assert bitmap_of(folder) == before
@@ -87,7 +88,8 @@ async def test_the_regular_index_rewrite_keeps_the_bitmap(tmp_path: Path) -> Non
 async def test_a_sweep_does_not_wait_for_the_next_bitmap(tmp_path: Path) -> None:
     async with one_repository((A,), disks=tmp_path, **{**LARGE, "replaced_packs_keep_s": 0.5}) as cluster:
         await grown(cluster, None, 300)
-        await push(cluster, A, "refs/heads/gone", None, gone := history(100, b"gone"))
+        gone = history(100, b"gone")
+        await push(cluster, A, "refs/heads/gone", None, gone)
         folder = await covered(cluster, 2)
         bench = cluster[A].store.repacker
         make = bench.make_bitmap
@@ -110,7 +112,8 @@ async def test_a_restart_does_not_extend_the_retention_of_swept_packs(tmp_path: 
     monkeypatch.setattr(obsolete_packs, "PAGES_S", 0.0)
     async with one_repository((A,), disks=tmp_path, **{**LARGE, "replaced_packs_keep_s": 600.0}) as cluster:
         await grown(cluster, None, 300)
-        await push(cluster, A, "refs/heads/gone", None, gone := history(1, b"gone"))
+        gone = history(1, b"gone")
+        await push(cluster, A, "refs/heads/gone", None, gone)
         await push(cluster, A, "refs/heads/gone", gone[-1], [])
         await cluster[A].service.writes.mark(NAME, by=Credential(), now=True)
         folder = cluster[A].store.path(str(NAME))
@@ -134,7 +137,8 @@ async def test_a_hanging_bitmap_build_does_not_block_the_deletion_of_swept_packs
         cluster[A].store.repacker.make_bitmap = endless
         await cluster.create()
         await grown(cluster, None, 300)
-        await push(cluster, A, "refs/heads/gone", None, gone := history(1, b"gone"))
+        gone = history(1, b"gone")
+        await push(cluster, A, "refs/heads/gone", None, gone)
         await push(cluster, A, "refs/heads/gone", gone[-1], [])
         await until(lambda: begun)
         await cluster[A].service.writes.mark(NAME, by=Credential(), now=True)

@@ -67,7 +67,8 @@ async def test_every_node_removes_exactly_the_unreachable_objects(tmp_path: Path
     async with InProcessCluster(disks=tmp_path, **SOON) as cluster:
         main, _ = await with_garbage(cluster)
         key = blob(b"a tag of a file\n")
-        await push(cluster, B, "refs/tags/key", None, tagged := [key, tag(key)])
+        tagged = [key, tag(key)]
+        await push(cluster, B, "refs/tags/key", None, tagged)
         with capture_logs() as logs:
             await mark(cluster, C)
             assert await swept(cluster) == names(*main, *tagged)
@@ -103,7 +104,8 @@ async def test_recently_reachable_objects_are_kept_for_the_retention_period(tmp_
         clock = cluster[A].clock
         wall_ms = cluster[A].clock.wall_ms
         clock.wall_ms = lambda: wall_ms() + 10 * DAY_MS  # type: ignore[method-assign]
-        await push(cluster, A, TOPIC, None, young := history(1, b"young", old[2]))
+        young = history(1, b"young", old[2])
+        await push(cluster, A, TOPIC, None, young)
         await push(cluster, A, TOPIC, young[-1], [])
         await mark(cluster, now=False)
         assert await swept(cluster) == names(*main, *old, *young)
@@ -263,7 +265,8 @@ async def test_a_second_sweep_request_cancels_the_first_sweep(tmp_path: Path) ->
 async def test_the_staged_pack_expires_if_a_sweep_is_cancelled_late(tmp_path: Path) -> None:
     async with InProcessCluster((A,), disks=tmp_path, **SOON) as cluster:
         main, _ = await with_garbage(cluster)
-        await (replica := await cluster[A].replica()).write_out()
+        replica = await cluster[A].replica()
+        await replica.write_out()
         repacker = cluster[A].store.repacker
         loop = asyncio.get_running_loop()
         adopt = repacker._stage.adopt
@@ -301,7 +304,8 @@ async def test_a_node_that_was_down_during_the_sweep_removes_the_objects_too(tmp
         await cluster.read(C)
         away = cluster[C].release()
         cluster.network.down.add(C)
-        await push(cluster, A, TOPIC, None, missed := history(1, b"missed", gone[-1]))
+        missed = history(1, b"missed", gone[-1])
+        await push(cluster, A, TOPIC, None, missed)
         await push(cluster, A, TOPIC, missed[-1], [])
         await mark(cluster)
         await swept(cluster)
@@ -317,7 +321,8 @@ async def test_a_node_that_was_down_during_the_sweep_removes_the_objects_too(tmp
 async def test_a_repository_without_refs_is_left_empty_and_accepts_pushes(tmp_path: Path) -> None:
     async with one_repository((A,), disks=tmp_path, **SOON) as cluster:
         await mark(cluster)
-        await push(cluster, A, "refs/tags/only", None, things := history(1))
+        things = history(1)
+        await push(cluster, A, "refs/tags/only", None, things)
         await push(cluster, A, "refs/tags/only", things[-1], [])
         await mark(cluster)
         assert await swept(cluster) == set()
@@ -405,11 +410,13 @@ def staged(cluster: InProcessCluster, node: NodeId) -> dict[str, int]:
 
 async def test_a_pack_is_unstaged_within_15_minutes_after_a_late_download(tmp_path: Path) -> None:
     async with one_repository(disks=tmp_path, **SOON) as cluster:
-        await push(cluster, A, MAIN, None, main := history(1))
+        main = history(1)
+        await push(cluster, A, MAIN, None, main)
         await cluster.read(C)
         away = cluster[C].release()
         cluster.network.down.add(C)
-        await push(cluster, A, TOPIC, None, gone := history(1, os.urandom(LARGE_BYTES), main[-1]))
+        gone = history(1, os.urandom(LARGE_BYTES), main[-1])
+        await push(cluster, A, TOPIC, None, gone)
         await (await cluster[A].replica()).write_out()
         await cluster.read(B)
         await (await cluster[B].replica()).write_out()
@@ -427,7 +434,8 @@ async def test_a_pack_is_unstaged_within_15_minutes_after_a_late_download(tmp_pa
 async def test_looking_up_a_pack_for_a_promise_does_not_keep_it_staged(tmp_path: Path) -> None:
     """When B tries to become coordinator, A looks up the packs of the change that A last accepted and has already applied."""
     async with one_repository(disks=tmp_path, **SOON) as cluster:
-        await push(cluster, A, MAIN, None, things := history(1, os.urandom(LARGE_BYTES)))
+        things = history(1, os.urandom(LARGE_BYTES))
+        await push(cluster, A, MAIN, None, things)
         await (await cluster[A].replica()).write_out()
         await push(cluster, B, MAIN, things[-1], history(1, b"next", things[-1]))
         await cluster.read(A)

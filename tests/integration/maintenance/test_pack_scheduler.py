@@ -151,7 +151,8 @@ async def test_a_branch_that_is_deleted_and_pushed_again_keeps_its_pack(tmp_path
         steps.wait_for_readers = stalled
         tip = await pushes(cluster, (A,))
         await push(cluster, A, "refs/heads/again", None, branch)
-        name = (replica := await cluster[A].replica()).register.needs(0).packs[-1].name
+        replica = await cluster[A].replica()
+        name = replica.register.needs(0).packs[-1].name
         await push(cluster, A, "refs/heads/again", branch[-1], [])
         await pushes(cluster, (A, A), tip)
         await asyncio.wait_for(reached.wait(), 30)

@@ -33,9 +33,11 @@ async def deleted_branch(cluster):
         clock = cluster[node].runtime.env.clock
         clock.wall_ms = clock.own_ms
     await cluster.create()
-    await push(cluster, C, MAIN, None, main := history(1))
+    main = history(1)
+    await push(cluster, C, MAIN, None, main)
     await upload(cluster, C, b"no pointer names this file")
-    await push(cluster, C, "refs/heads/topic", None, topic := history(1, b"topic", main[-1]))
+    topic = history(1, b"topic", main[-1])
+    await push(cluster, C, "refs/heads/topic", None, topic)
     await push(cluster, C, "refs/heads/topic", topic[-1], [])
     for node in cluster.nodes:
         await cluster.read(node)
@@ -138,7 +140,8 @@ async def test_a_jump_of_the_clock_does_not_shorten_the_grace_period_of_obsolete
     monkeypatch.setattr(obsolete_packs, "PAGES_S", 0.0)
     async with InProcessCluster((C,), disks=tmp_path, replaced_packs_keep_s=600.0) as cluster:
         await cluster.create(C)
-        await push(cluster, C, MAIN, None, main := history(1))
+        main = history(1)
+        await push(cluster, C, MAIN, None, main)
         await push(cluster, C, "refs/heads/topic", None, history(1, b"topic", main[-1]))
         await cluster[C].service.writes.mark(NAME, by=Credential(), now=True)
         packs = cluster[C].store.path(str(NAME)) / "objects" / "pack"

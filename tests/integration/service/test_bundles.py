@@ -27,7 +27,8 @@ async def test_a_bundle_is_built_when_a_repository_is_cloned_for_the_second_time
         assert await cache.for_clone(NAME.key) is None
         first = await cache.for_clone(NAME.key)
         assert first.refs == {MAIN: tip.oid}
-        await push(cluster, A, MAIN, tip, little := history(1, b"little", tip))
+        little = history(1, b"little", tip)
+        await push(cluster, A, MAIN, tip, little)
         assert await cache.for_clone(NAME.key) is first
         await push(cluster, A, MAIN, little[-1], much := history(1, os.urandom(5000), little[-1]))
         with capture_logs() as lines:

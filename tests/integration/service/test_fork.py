@@ -93,7 +93,8 @@ async def test_an_interrupted_fork_can_be_resumed(monkeypatch: pytest.MonkeyPatc
         assert (await fork(cluster, C)).outcome.kind is OutcomeKind.COMMITTED
         register = await cluster.read(A, FORK)
         assert (len(register.refs), register.head) == (4, MAIN)
-        await cluster.push(A, 2, ref=(dev := RefName("refs/heads/dev")))
+        dev = RefName("refs/heads/dev")
+        await cluster.push(A, 2, ref=dev)
         await cluster[A].service.pushes.set_head(NAME, dev, by=Credential())
         assert (await fork(cluster)).outcome.kind is OutcomeKind.REJECTED
 

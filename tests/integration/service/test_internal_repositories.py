@@ -29,7 +29,8 @@ async def test_an_internal_repository_is_read_by_every_account_and_by_nothing_el
         await here.create("acme/site", public=True)
         ada, eve, job, guest = (Api(here, token=each) for each in ("ada-all", "eve-all", "acme/web-write", ""))
         new = {"name": "wiki", "visibility": "internal", "private": False, "auto_init": True}
-        validate("FullRepository", shown := (await ada("POST", "/api/v3/orgs/acme/repos", new, 201)).json)
+        shown = (await ada("POST", "/api/v3/orgs/acme/repos", new, 201)).json
+        validate("FullRepository", shown)
         assert (shown["visibility"], shown["private"]) == ("internal", True)
 
         for path in (WIKI, f"{WIKI}/readme", "/repos/acme/wiki/refs", "/acme/wiki.git/info/refs?service=git-upload-pack"):

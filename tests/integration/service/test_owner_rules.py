@@ -55,7 +55,8 @@ def as_(who):
 @simulated
 async def test_a_push_must_satisfy_the_rules_of_the_owner_and_of_the_repository():
     async with InProcessCluster(access="tokens") as cluster:
-        await (c := Company(cluster)).begin({"refs/heads/release/*": {"push": ["qa"]}})
+        c = Company(cluster)
+        await c.begin({"refs/heads/release/*": {"push": ["qa"]}})
         await c.edit({"acme/web": {"protect": {"refs/heads/release/*": {"push": ["write"], "force": ["write"]}}}}, as_("bob"))
         for who in ("bob", "ada", ""):
             assert await c.push(who, (RELEASE, 0, 5), ("refs/release/1", 0, 5)) == {
@@ -75,7 +76,8 @@ async def test_a_push_must_satisfy_the_rules_of_the_owner_and_of_the_repository(
 @simulated
 async def test_only_an_admin_of_the_owner_can_move_a_repository_or_its_default_branch_away_from_the_rules():
     async with InProcessCluster(access="tokens", trash_days=7) as cluster:
-        await (c := Company(cluster)).begin({"HEAD": {"push": ["qa", "admin"]}})
+        c = Company(cluster)
+        await c.begin({"HEAD": {"push": ["qa", "admin"]}})
         names = c.service.names
         own = RepositoryName("bob", "web")
         with pytest.raises(AccessRefused, match="needs admin on acme"):
@@ -103,8 +105,10 @@ async def test_only_an_admin_of_the_owner_can_move_a_repository_or_its_default_b
 @simulated
 async def test_the_rule_for_the_default_branch_covers_the_first_branch_of_a_new_repository():
     async with InProcessCluster(access="tokens") as cluster:
-        await (c := Company(cluster)).begin({"HEAD": {"push": ["qa"]}})
-        await c.service.names.create(new := RepositoryName("acme", "new"), by=OPERATOR, head=None, key=None)
+        c = Company(cluster)
+        await c.begin({"HEAD": {"push": ["qa"]}})
+        new = RepositoryName("acme", "new")
+        await c.service.names.create(new, by=OPERATOR, head=None, key=None)
         assert await c.push("bob", (TOPIC, 0, 1), to=new) == {TOPIC: NEEDS_QA}
         assert await c.push("eve", (MAIN, 0, 1), to=new) == await c.push("bob", (TOPIC, 0, 1), to=new) == {}
 
@@ -112,7 +116,8 @@ async def test_the_rule_for_the_default_branch_covers_the_first_branch_of_a_new_
 @simulated
 async def test_a_push_that_waits_is_refused_if_the_owner_adds_a_rule(monkeypatch):
     async with InProcessCluster(access="tokens") as cluster:
-        await (c := Company(cluster)).begin({"refs/tags/*": {}})
+        c = Company(cluster)
+        await c.begin({"refs/tags/*": {}})
         submit = c.service.writes.submit
 
         async def after_a_new_rule(*arguments, **options):
@@ -140,7 +145,8 @@ def test_an_unreadable_owner_allows_no_push():
     ],
 )
 def test_the_new_fields_need_level_4(name, record):
-    check_level(decoded := decode(name, json.dumps(record).encode()), 4)
+    decoded = decode(name, json.dumps(record).encode())
+    check_level(decoded, 4)
     with pytest.raises(RecordRefused, match="needs cluster level 4"):
         check_level(decoded, 3)
 
@@ -148,7 +154,8 @@ def test_the_new_fields_need_level_4(name, record):
 @simulated
 async def test_a_strict_rule_cannot_be_passed_by_deleting_the_branch():
     async with InProcessCluster(access="tokens") as cluster:
-        await (c := Company(cluster)).begin({TOPIC: {"strict": True, "force": ["write"], "bypass": ["eve"]}})
+        c = Company(cluster)
+        await c.begin({TOPIC: {"strict": True, "force": ["write"], "bypass": ["eve"]}})
         for who in ("bob", "ada", ""):
             assert "forbids deleting" in (await c.push(who, (TOPIC, 6, 0)))[TOPIC]
         assert await c.push("eve", (TOPIC, 6, 0)) == {}
@@ -157,7 +164,8 @@ async def test_a_strict_rule_cannot_be_passed_by_deleting_the_branch():
 @simulated
 async def test_a_marker_lifts_the_rules_only_while_a_restore_fills_the_repository_that_it_has_created():
     async with InProcessCluster(access="tokens") as cluster:
-        await (c := Company(cluster)).begin({"refs/heads/release/*": {"push": ["qa"]}})
+        c = Company(cluster)
+        await c.begin({"refs/heads/release/*": {"push": ["qa"]}})
         marker, empty, saved = "refs/gitquorum/incomplete/restore/x", *(RepositoryName("acme", each) for each in "ab")
         await c.service.names.create(empty, by=OPERATOR, head=None, key=None)
         await c.service.names.create(saved, by=OPERATOR, head=None, key=f"{RESTORE_KEY_PREFIX}0-0")
@@ -174,6 +182,7 @@ async def test_a_marker_lifts_the_rules_only_while_a_restore_fills_the_repositor
 
 def test_reporters_need_level_5_and_their_default_is_not_stored():
     assert encode(decode("acme/web", b'{"protect":{"HEAD":{"reporters":["write"]}}}')) == b'{"protect":{"HEAD":{}}}'
-    check_level(decoded := decode("acme/web", b'{"protect":{"HEAD":{"reporters":[]}}}'), 5)
+    decoded = decode("acme/web", b'{"protect":{"HEAD":{"reporters":[]}}}')
+    check_level(decoded, 5)
     with pytest.raises(RecordRefused, match="needs cluster level 5"):
         check_level(decoded, 4)

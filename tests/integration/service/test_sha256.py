@@ -53,7 +53,8 @@ async def run_git(folder, *arguments, ok=True):
 
 def new_work(path, object_format="sha256"):
     git("init", "--quiet", f"--object-format={object_format}", str(path), cwd=path.parent)
-    (work := Work(path)).commit("first")
+    work = Work(path)
+    work.commit("first")
     return work
 
 
@@ -79,7 +80,8 @@ def _quick_maintenance(monkeypatch):
 
 @pytest.mark.usefixtures("_quick_maintenance")
 async def test_a_sha256_repository_supports_pushes_reads_edits_and_maintenance(tmp_path, capsys):
-    (hook := tmp_path / "hook").write_text(HOOK)
+    hook = tmp_path / "hook"
+    hook.write_text(HOOK)
     hook.chmod(0o700)
     settings = {"pre_receive": hook, "hook_targets": (TARGET,), "bundle_bytes_min": 1, "bitmap_objects": 1, "join_packs": 3}
     async with forwarding_site(tmp_path, (A,), replicas=1, **settings) as here, terminal(here, capsys) as shell:
@@ -177,7 +179,8 @@ async def test_a_sha256_repository_supports_import_mirror_fork_and_restore(tmp_p
     work = new_work(tmp_path / "work")
     mirror = tmp_path / "mirror.git"
     (work.path / "large").write_text(POINTER)
-    (stored := work.path / ".git/lfs/objects" / LARGE_SHA256[:2] / LARGE_SHA256[2:4]).mkdir(parents=True)
+    stored = work.path / ".git/lfs/objects" / LARGE_SHA256[:2] / LARGE_SHA256[2:4]
+    stored.mkdir(parents=True)
     (stored / LARGE_SHA256).write_bytes(LARGE_FILE)
     work.git("add", "large")
     work.commit("second")
@@ -204,7 +207,8 @@ async def test_a_sha256_repository_supports_import_mirror_fork_and_restore(tmp_p
 
 @pytest.mark.skipif(not CURRENT_GIT.exists(), reason="needs a git with reftable: make clients")
 async def test_mirrors_work_with_the_defaults_of_git_3(tmp_path, capsys, monkeypatch):
-    (wrapper := tmp_path / "git").write_text(  # unlike variables, built-in defaults survive a cleared environment
+    wrapper = tmp_path / "git"
+    wrapper.write_text(  # unlike variables, built-in defaults survive a cleared environment
         "#!/bin/sh\nexport GIT_DEFAULT_REF_FORMAT=reftable GIT_DEFAULT_HASH=sha256\n"
         f'exec {shlex.quote(str(CURRENT_GIT))} -c safe.bareRepository=explicit "$@"\n'
     )
@@ -266,7 +270,8 @@ async def test_a_sha256_repository_is_pushed_and_fetched_over_ssh(tmp_path):
     prepare_client(tmp_path, "ada/web")
     async with ssh_site(tmp_path) as here:
         await here.git("clone", here.url, "work")
-        (work := Work(tmp_path / "work")).commit()
+        work = Work(tmp_path / "work")
+        work.commit()
         await here.git("push", cwd=work.path)
         await run_git(here.site.client("ada/web"), "fetch", str(work.path), "main:main")
         tip = await here.site.commit("ada/web", {"new": "file"})

@@ -49,7 +49,8 @@ def of_git(folder: Path, old: str, new: str, spaces: bool) -> list[Line]:
             after = int(hunk[3])
             end = before + int(hunk[2] or 1), after + int(hunk[4] or 1)
             while (before, after) != end:
-                sign = (line := next(lines))[0]
+                line = next(lines)
+                sign = line[0]
                 text = visible(line[1:].removesuffix("\r"))
                 if sign != "\\":
                     found.append((sign, before * (sign != "+"), after * (sign != "-"), text))

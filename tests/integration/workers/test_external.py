@@ -22,7 +22,8 @@ DOCUMENTS = {
 @pytest.mark.parametrize("suffix", DOCUMENTS)
 def test_a_document_is_converted_and_cannot_include_other_files(suffix, tmp_path):
     need(external.COMMANDS[f".{suffix}"][0])
-    (local := tmp_path / "local.txt").write_text("PRIVATE\n")
+    local = tmp_path / "local.txt"
+    local.write_text("PRIVATE\n")
     html = external.to_html(external.command_for(f"README.{suffix}"), DOCUMENTS[suffix].format(local) + "\n在庫\n", 120)
     assert "Title</h1>" in html
     assert ">bold</" in html

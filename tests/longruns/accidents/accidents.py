@@ -47,14 +47,16 @@ class Accidents:
 
     def remove(self):
         """Removes a node. In half of the cases the node keeps running, as it would on a separate machine."""
-        node = self._rng.choice(nodes := self._deployment.nodes)
+        nodes = self._deployment.nodes
+        node = self._rng.choice(nodes)
         if len(self._ready()) < len(nodes) or not self._command("node", "drain", node.id, "--watch"):
             return False
         return self._deployment.remove(node, self._any_node(), keep_running=self._rng.random() < 0.5)
 
     def lose_nodes(self):
         """Destroys machines and their keys. Often picks two voters of a deleted repository."""
-        if not (victims := self._victims(most=3, preferred=self._voters_in_trash())):
+        victims = self._victims(most=3, preferred=self._voters_in_trash())
+        if not victims:
             return False
         for node in victims:
             self.lost_keys[node.id] = public_text(read_private(node.key))
@@ -64,7 +66,8 @@ class Accidents:
         return True
 
     def crash(self):
-        if len(running := self._deployment.running) < 2:
+        running = self._deployment.running
+        if len(running) < 2:
             return False
         self._deployment.crash(self._rng.choice(running))
         return True
@@ -88,7 +91,8 @@ class Accidents:
 
     def restore_old_folder(self):
         """Restores a node's data directory, or the node's whole folder, from an old copy."""
-        if not (nodes := [node for node in self._witnessed() if node.id in self._copies]):
+        nodes = [node for node in self._witnessed() if node.id in self._copies]
+        if not nodes:
             return False
         node = self._rng.choice(nodes)
         part = self._rng.choice(("data", "data", ""))
@@ -122,7 +126,8 @@ class Accidents:
         return True
 
     def rebuild_from_saved_files(self):
-        if not (nodes := self._witnessed()):
+        nodes = self._witnessed()
+        if not nodes:
             return False
         node = nodes[0] if self._rng.random() < 0.5 else self._rng.choice(nodes)
         processes.kill(node)
@@ -136,7 +141,8 @@ class Accidents:
 
     def start_on_empty_folder(self):
         """Restarts nodes with empty data directories, as if their disks were permanently lost."""
-        if not (victims := self._victims(most=2)):
+        victims = self._victims(most=2)
+        if not victims:
             return False
         for node in victims:
             processes.kill(node)
@@ -191,7 +197,8 @@ class Accidents:
             (node.folder / "volume").rename(node.data)
             self._deployment.record(f"mounted the volume of {node.id}")
             self._deployment.start(node)
-            time.sleep(pause_s := self._rng.choice((0.0, 1.0)))
+            pause_s = self._rng.choice((0.0, 1.0))
+            time.sleep(pause_s)
             paused |= pause_s > 0 and len(nodes) / 2 < mounted < len(nodes)
         return paused
 
@@ -240,7 +247,8 @@ class Accidents:
         return name in ledger.live
 
     def purge(self):
-        if not (kept := [each for _, each in self._ledger.trash if not each.purged]):
+        kept = [each for _, each in self._ledger.trash if not each.purged]
+        if not kept:
             return False
         repository = self._rng.choice(kept)
         code = self._deployment.run("repo", "purge", "--id", repository.id, "--yes", "--node", self._any_node().id).code
@@ -293,11 +301,13 @@ class Accidents:
 
     def _victims(self, most, preferred=()):
         """Picks nodes to damage. At least one node with intact data is always spared."""
-        if not (intact := list(self._intact())):
+        intact = list(self._intact())
+        if not intact:
             return []
         survivor = self._rng.choice([node for node in intact if node.id not in preferred] or intact)
         others = [node for node in self._deployment.nodes if node != survivor and node.data.exists()]
-        if chosen := [node for node in others if node.id in preferred]:
+        chosen = [node for node in others if node.id in preferred]
+        if chosen:
             return chosen
         return self._rng.sample(others, min(len(others), self._rng.randint(1, most)))
 

@@ -122,7 +122,8 @@ class Deployment:
         return Result(code, out.getvalue(), err.getvalue())
 
     def must(self, *arguments):
-        if (result := self.run(*arguments)).code:
+        result = self.run(*arguments)
+        if result.code:
             raise Violation(f"gitquorum {' '.join(map(str, arguments))} failed: {result.err}")
         return result
 

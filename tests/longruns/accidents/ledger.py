@@ -62,7 +62,8 @@ class Ledger:
             deployment.record(f"{node.id} does not serve {name}: {seen}")
             return False
         ref = f"refs/tags/push-{next(self._numbers)}"
-        if (taken := deployment.push(node, name, ref)) is None:
+        taken = deployment.push(node, name, ref)
+        if taken is None:
             return False
         version, at_outpost = taken
         deployment.record(f"{node.id} acknowledged {ref} to {name} as version {version}" + " of an outpost" * at_outpost)
@@ -93,7 +94,8 @@ class Ledger:
         self.live, self.trash, pushes = {}, [], {each.ref: each for each in self.pushes}
         for name in sorted(set(names) - {str(ACCESS_REPOSITORY)}):
             node = rng.choice([each for each in deployment.nodes if each.region in ("", "us")])
-            if not isinstance(seen := deployment.refs(node, name), Refs):
+            seen = deployment.refs(node, name)
+            if not isinstance(seen, Refs):
                 raise Violation(f"doctor reports no problem, but {node.id} does not serve {name}: {seen}")
             known = [pushes[ref] for ref in sorted(seen.names) if ref in pushes]
             repository = self.live[name] = known[0].repository if known else Repository("", 0)
@@ -101,11 +103,13 @@ class Ledger:
             for push in known:
                 found[push.ref] = Push(push.ref, repository, False, {repository.id: seen.version})
         lost = [each for each in self.pushes if each.ref not in found and not each.repository.purged]
-        if silent := [each.ref for each in lost if not each.announced]:
+        silent = [each.ref for each in lost if not each.announced]
+        if silent:
             raise Violation(f"acknowledged pushes were lost without an announcement: {silent}")
         self.pushes, self.lost = list(found.values()), self.lost + len(lost)
         for name in self.live:
-            if not self.push(name, node := rng.choice(deployment.nodes)):
+            node = rng.choice(deployment.nodes)
+            if not self.push(name, node):
                 raise Violation(f"doctor reports no problem, but {node.id} accepts no push to {name}")
 
     def _wait_for_outposts(self):

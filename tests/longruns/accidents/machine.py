@@ -57,7 +57,8 @@ class Machine(Box):
         config = self.config
         network = self._simulation.network
         reset_if_requested(config.data_dir, config.private_key)
-        if (known := load_nodes(config.data_dir, config.private_key)) and config.me in known.having("removed"):
+        known = load_nodes(config.data_dir, config.private_key)
+        if known and config.me in known.having("removed"):
             raise NodeError(f"{config.me} was removed from its cluster")
         signer = serve._keyring(config)
         self.public_key = public_text(signer.private)

@@ -70,7 +70,8 @@ class Machines(Deployment):
         self._port = port
         first = self._new_machine()
         self._members.append(first)
-        if (result := self.paste(f"gitquorum setup --url {first.url} --admin ada", first)).code or not self.grow(count):
+        result = self.paste(f"gitquorum setup --url {first.url} --admin ada", first)
+        if result.code or not self.grow(count):
             raise Violation(f"the cluster was not set up: {result.err}")
 
     def grow(self, total):
@@ -126,7 +127,8 @@ class Machines(Deployment):
         node = self.node(step["node"])
         if not node.config.exists() or (step["command"] == "systemctl start gitquorum" and processes.running(node)):
             return False
-        if (result := self.paste(step["command"], node)).code:
+        result = self.paste(step["command"], node)
+        if result.code:
             raise Violation(f"doctor's command failed on {node.id}: {step['command']}: {result.err}")
         return True
 

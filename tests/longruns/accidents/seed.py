@@ -191,8 +191,10 @@ class Seed:
 
     def _check_nodes(self):
         listed = self._deployment.must("node", "list", "--watch", "--json").json["nodes"]
-        if unwell := [each["node_id"] for each in listed if each["problem"] or not each["reachable"]]:
+        unwell = [each["node_id"] for each in listed if each["problem"] or not each["reachable"]]
+        if unwell:
             raise Violation(f"doctor reports no problem, but the cluster still lists {unwell}")
         keys = {key for each in listed for key in each["public_keys"]}
-        if kept := [node for node, key in self._accidents.lost_keys.items() if key in keys]:
+        kept = [node for node, key in self._accidents.lost_keys.items() if key in keys]
+        if kept:
             raise Violation(f"doctor reports no problem, but the cluster still trusts the lost {kept}")

@@ -104,7 +104,8 @@ class Simulation:
     def _close(self):
         self.log = lambda line: None
         self._stop([each.local_node for each in self.machines.values()], 0)
-        for task in (tasks := asyncio.all_tasks(self.loop)):
+        tasks = asyncio.all_tasks(self.loop)
+        for task in tasks:
             task.cancel()
         self.loop.run_until_complete(_ended(tasks))
         self.loop.run_until_complete(self.loop.shutdown_asyncgens())
@@ -141,7 +142,8 @@ class Simulation:
         return machine
 
     def _kill(self, local_node):
-        if (machine := self.machines.pop(local_node.id, None)) is None:
+        machine = self.machines.pop(local_node.id, None)
+        if machine is None:
             return None
         self.loop.run_until_complete(machine.crash())
         return machine.pid
@@ -162,7 +164,8 @@ class Simulation:
 
     def listener(self, url):
         port = urlsplit(url).port
-        if (found := next((each for each in self.machines.values() if each.local_node.port == port), None)) is None:
+        found = next((each for each in self.machines.values() if each.local_node.port == port), None)
+        if found is None:
             raise ConnectionRefusedError
         return found
 
@@ -236,7 +239,8 @@ class _Socket:
         self._sent += data
 
     def makefile(self, _mode):
-        (parser := h11.Connection(h11.SERVER, len(self._sent))).receive_data(self._sent)
+        parser = h11.Connection(h11.SERVER, len(self._sent))
+        parser.receive_data(self._sent)
         request, *pieces = takewhile(lambda event: type(event) is not h11.EndOfMessage, iter(parser.next_event, h11.NEED_DATA))
         simulation = self._simulation
         body = b"".join(piece.data for piece in pieces)

@@ -58,12 +58,14 @@ class Operator:
         assert cause in found["detail"]
         assert all(word in " ".join(found["commands"]) for word in words), found["commands"]
         for line in found["commands"]:
-            assert (result := self.deployment.paste(line)).code == 0, result.err
+            result = self.deployment.paste(line)
+            assert result.code == 0, result.err
         return found
 
     def assert_healthy(self):
         time.sleep(12)
-        assert (result := self.deployment.run("doctor")).code == 0, result.out
+        result = self.deployment.run("doctor")
+        assert result.code == 0, result.out
         self.ledger.audit(random.Random(0))
 
 

@@ -93,7 +93,8 @@ def run(cluster, folder, kills, count=32):
         try:
             for kill in range(kills):
                 writers.progress()
-                cluster.kill(node := NODES[kill % len(NODES)])
+                node = NODES[kill % len(NODES)]
+                cluster.kill(node)
                 writers.progress()
                 cluster.start(node)
         finally:

@@ -102,9 +102,11 @@ def _repository(node: Subject, register: Register) -> list[str]:
     said = git("-C", folder, "for-each-ref", check=False)
     if "warning" in said or "error" in said:
         return [f"{register.name}: git for-each-ref: {said}"]
-    if (there := refs_by_git(folder)) != refs_of(register):
+    there = refs_by_git(folder)
+    if there != refs_of(register):
         wrong.append(f"{register.name}: refs on disk {there}, in the journal {refs_of(register)}")
-    if (head := git("-C", folder, "symbolic-ref", "HEAD").strip()) != register.head:
+    head = git("-C", folder, "symbolic-ref", "HEAD").strip()
+    if head != register.head:
         wrong.append(f"{register.name}: HEAD is {head}")
     said = git("-C", folder, "fsck", "--strict", "--full", check=False)
     if "error" in said or "missing" in said or "fatal" in said or "corrupt" in said or "broken" in said:

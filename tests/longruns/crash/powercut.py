@@ -303,7 +303,8 @@ def main(arguments: list[str]) -> int:
     parser.add_argument("--json", action="store_true")
     asked = parser.parse_args(arguments)
     hurry()
-    if why := why_not():
+    why = why_not()
+    if why:
         sys.stderr.write(f"cannot be run here: {why}\n")
         return 2
     structlog.configure(wrapper_class=structlog.make_filtering_bound_logger(logging.CRITICAL))

@@ -140,7 +140,8 @@ def succeed(listener: int, call: Call, value: int) -> None:
 
 def pidfd_open(pid: int) -> int:
     """A substitute for ``os.pidfd_open``, which is missing if Python was built with old kernel headers."""
-    if (descriptor := ctypes.CDLL(None, use_errno=True).syscall(NR_PIDFD_OPEN, pid, 0)) < 0:
+    descriptor = ctypes.CDLL(None, use_errno=True).syscall(NR_PIDFD_OPEN, pid, 0)
+    if descriptor < 0:
         raise OSError(ctypes.get_errno(), f"pidfd_open: {os.strerror(ctypes.get_errno())}")
     return int(descriptor)
 

@@ -163,7 +163,8 @@ class Place:
         problems = [f"broke: {one['error']}" for one in seen.told if one["kind"] == "broke"]
         problems += judge(fault, seen, self.script.nodes == ALONE)
         report.outcomes[outcome_of(seen)] += 1
-        if struck_at_start := fault.kind == "gone" and not seen.started:
+        struck_at_start = fault.kind == "gone" and not seen.started
+        if struck_at_start:
             pass  # the folder was replaced during startup, so the node may be using the new folder; check that one
         elif fault.kind == "gone":
             shutil.rmtree(self.data, ignore_errors=True)
@@ -273,7 +274,8 @@ def main(arguments: list[str]) -> int:
     asked = parser.parse_args(arguments)
     hurry()
     structlog.configure(wrapper_class=structlog.make_filtering_bound_logger(logging.CRITICAL))
-    if why := seccomp.why_not():
+    why = seccomp.why_not()
+    if why:
         sys.stderr.write(f"cannot be run here: {why}\n")
         return 2
     share = tuple(map(int, asked.share.split("/")))

@@ -170,6 +170,7 @@ if __name__ == "__main__":
     with ExitStack() as stack:
         Release(stack, "mesh=none").render(3)
     with ExitStack() as stack:
-        install(release := Release(stack, "mesh=istio", "updater.enabled=false"), 4)
+        release = Release(stack, "mesh=istio", "updater.enabled=false")
+        install(release, 4)
         shrink_and_grow(release)
     sys.stdout.write("the chart passes\n")

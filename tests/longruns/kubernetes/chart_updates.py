@@ -54,7 +54,8 @@ class Release:
             template = shutil.copytree(chart, Path(copy, "chart")) / "templates/statefulset.yaml"
             template.write_text(template.read_text().replace("minReadySeconds: 10", f"minReadySeconds: {MIN_READY_S}"))
             command = ("helm", "upgrade", "--install", "git", template.parents[1], *options)
-            if (ran := self.plane.run(*command, ok=False)).code:
+            ran = self.plane.run(*command, ok=False)
+            if ran.code:
                 advice = re.search("kubectl .*", ran.err)
                 assert advice, ran.err
                 sys.stdout.write(f"the chart asks for: {advice[0]}\n")
@@ -106,7 +107,8 @@ class Release:
 
     def _run_updater(self, pod):
         """Runs the pod's own command, with only its paths replaced."""
-        if (uid := pod and pod["metadata"]["uid"]) == self._updater_uid:
+        uid = pod and pod["metadata"]["uid"]
+        if uid == self._updater_uid:
             return
         if self._updater:
             self._updater.terminate()

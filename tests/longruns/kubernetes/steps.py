@@ -62,9 +62,8 @@ class Release:
     def check_out(self, source):
         (self.folder / "chart").unlink(missing_ok=True)
         (self.folder / "chart").symlink_to(source / "chart")
-        (program := self.folder / "bin/gitquorum").write_text(
-            f'#!/bin/sh\nPYTHONPATH={source} exec {sys.executable} -P -m node "$@"\n'
-        )
+        program = self.folder / "bin/gitquorum"
+        program.write_text(f'#!/bin/sh\nPYTHONPATH={source} exec {sys.executable} -P -m node "$@"\n')
         program.chmod(0o755)
 
     def shell(self, *lines, ok=True):
@@ -231,7 +230,8 @@ def run_scenario(release, name, old, say):
 
 
 def main(old, results, name, cache_s):
-    (kept := Path(results, f"{name}-{cache_s}")).mkdir()
+    kept = Path(results, f"{name}-{cache_s}")
+    kept.mkdir()
     with ExitStack() as stack:
         folder = Path(stack.enter_context(tempfile.TemporaryDirectory()))
         (folder / "Corefile").write_text(COREFILE.format(kubeconfig=os.environ["KUBECONFIG"], cache_s=cache_s))

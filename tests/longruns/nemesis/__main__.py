@@ -55,7 +55,8 @@ def main() -> int:
         parser.error("--grants cannot be used with --regions or --outposts, which need a long access_max_age_s")
     if options.judge is not None:
         return judge(options.judge)
-    if why := missing():
+    why = missing()
+    if why:
         sys.stderr.write(f"{why}\n")
         return 2
     seed = options.seed if options.seed is not None else int(time.time())

@@ -159,12 +159,14 @@ class Frontend(Link):
 
 async def _message(reader: asyncio.StreamReader) -> bytes:
     """Reads one HTTP request or response, with its framing."""
-    parts = [head := await reader.readuntil(b"\r\n\r\n")]
+    head = await reader.readuntil(b"\r\n\r\n")
+    parts = [head]
     if length := _LENGTH.search(head):
         parts.append(await reader.readexactly(int(length[1])))
     elif _CHUNKED.search(head):
         size = None
         while size != 0:
-            size = int(line := await reader.readuntil(b"\r\n"), 16)
+            line = await reader.readuntil(b"\r\n")
+            size = int(line, 16)
             parts += line, await reader.readexactly(size + 2)
     return b"".join(parts)

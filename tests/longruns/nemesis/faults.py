@@ -54,7 +54,8 @@ class Scene:
 
     def node(self) -> int:
         """Chooses a victim."""
-        self.victims.add(number := self.rng.choice(self.cluster.members))
+        number = self.rng.choice(self.cluster.members)
+        self.victims.add(number)
         return number
 
     async def hold(self, low_s: float = HOLD_S[0], high_s: float = HOLD_S[1]) -> None:
@@ -132,7 +133,8 @@ def dies_at(point: FaultPoint) -> Act:
     """Returns a fault that restarts a node with the fault point ``point`` enabled. A push that reaches it kills the node."""
 
     async def act(scene: Scene) -> int:
-        scene.victims.add(number := scene.rng.choice(scene.cluster.at_home))
+        number = scene.rng.choice(scene.cluster.at_home)
+        scene.victims.add(number)
         cluster = scene.cluster
         node = scene.cluster.nodes[number]
         said = f"fault {point.value} fired"
@@ -202,7 +204,8 @@ async def _offset_shown(cluster: FaultyCluster, number: int, offset_s: int) -> i
 
 async def wipe(scene: Scene) -> int:
     """Erases a node's disk and restarts it. The node must detect the loss and rejoin before its vote counts."""
-    if not (number := await _spare_disk(scene)):
+    number = await _spare_disk(scene)
+    if not number:
         return 0
     before = await scene.cluster.incarnation(number)
     await scene.cluster.kill(number)
@@ -213,7 +216,8 @@ async def wipe(scene: Scene) -> int:
 
 async def restore(scene: Scene) -> int:
     """Restarts a node from an old copy of its data, after its peers have seen the node in a newer state."""
-    if not (number := await _spare_disk(scene)):
+    number = await _spare_disk(scene)
+    if not number:
         return 0
     cluster = scene.cluster
     await cluster.kill(number)
@@ -234,7 +238,8 @@ async def restore(scene: Scene) -> int:
 async def vanish(scene: Scene) -> int:
     """Removes a running node's data or only its journal, and may put an older copy in its place. The node must notice the
     loss, even if it is killed at the same moment."""
-    if not (number := await _spare_disk(scene)):
+    number = await _spare_disk(scene)
+    if not number:
         return 0
     cluster = scene.cluster
     part = scene.rng.choice(("", ".journal"))

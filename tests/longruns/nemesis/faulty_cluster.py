@@ -326,7 +326,8 @@ class FaultyCluster:
             node.process.wait(PATIENCE_S)
 
     def _broker_end(self) -> None:
-        if (at := self.rabbit.endpoints()) is not None:
+        at = self.rabbit.endpoints()
+        if at is not None:
             os.kill(at.pid, signal.SIGCONT)
         self.rabbit.kill()
 

@@ -96,10 +96,12 @@ class Grants:
             changes = self._changes[account] = []
             self._repositories[account] = repository
             while is_certain and not until.is_set():
-                changes.append(change := Change(grants=len(changes) % 2 == 0, start=self._recorder.now()))
+                change = Change(grants=len(changes) % 2 == 0, start=self._recorder.now())
+                changes.append(change)
                 patch = {record: {field: {account: "read" if change.grants else None}}}
                 while not until.is_set():
-                    if (outcome := await self._send(session, patch)) is Outcome.COMMITTED:
+                    outcome = await self._send(session, patch)
+                    if outcome is Outcome.COMMITTED:
                         change.acknowledged_at = self._recorder.now()
                         break
                     is_certain &= outcome is not Outcome.UNKNOWN

@@ -26,7 +26,8 @@ async def lengthen_list(cluster: FaultyCluster) -> None:
     await cluster.insist("POST", "/repos", {"repo_id": "idle/first"}, (201, 409))
     for name in (SEED, "idle/last"):  # makes ``SEED`` a former name; ``list_idlers`` uses its entry as a template
         await cluster.insist("POST", "/repos/idle/first/rename", {"to": name})
-    assert not (moving := await unfinished_moves(cluster)), moving
+    moving = await unfinished_moves(cluster)
+    assert not moving, moving
     configs = [Config.from_file(cluster.nodes[number].place.config) for number in cluster.members]
     give_up_at = time.monotonic() + PATIENCE_S
     while not await _stopped_alike(cluster, configs):

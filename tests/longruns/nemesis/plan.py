@@ -108,7 +108,8 @@ async def record_stalls(tally: Tally) -> None:
     while True:
         began = tally.now()
         await asyncio.sleep(STALL_S / 3)
-        if (now := tally.now()) - began >= STALL_S * 4 / 3:
+        now = tally.now()
+        if now - began >= STALL_S * 4 / 3:
             tally.outages.append(Outage(STALLED, began, now))
 
 

@@ -127,7 +127,8 @@ class Renames:
         for _ in range(self._rng.choice((1, 2, 2))):
             free = [name for name in family.names if name not in family.held.values()]
             to = self._rng.choice(free if self._rng.random() < 0.85 else family.names)  # the clients' view may be wrong
-            family.learn(done := await client.rename(self._node(), self._rng.choice(family.used), to))
+            done = await client.rename(self._node(), self._rng.choice(family.used), to)
+            family.learn(done)
             if done.outcome is not Outcome.COMMITTED:
                 return
         await asyncio.gather(*(self._use(client, node, family, to) for node in self._cluster.members))
@@ -252,7 +253,8 @@ class Renames:
         if not (complete and known) or any(view != views[0] for view in views):
             return f"the nodes do not resolve the names alike: {dict(zip(members, views, strict=True))}"
         for id_, name in held.items():
-            family.learn(done := await client.rename(self._node(), name, name))
+            done = await client.rename(self._node(), name, name)
+            family.learn(done)
             if done.renamed != id_:
                 return f"the last rename of {id_} cannot be finished: {done} {done.reason}"
         return ""

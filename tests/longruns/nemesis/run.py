@@ -238,7 +238,8 @@ async def run(options: RunOptions, say: Say) -> Summary:
         seen = await replicas.look(cluster, names)
         await asyncio.to_thread(_write_chains, seen, options.folder / "changes.jsonl")
         for number in cluster.members:
-            if code := await cluster.stop(number):
+            code = await cluster.stop(number)
+            if code:
                 summary.bad.append(f"node-{number} ended with {code} after SIGTERM")
         families = [_check_family(each, recorder, seen) for each in renames.families]
         histories = recorder.history.by_repository()

@@ -18,7 +18,8 @@ SECONDS = 25.0
 
 
 async def test_nothing_is_lost_under_a_handful_of_faults() -> None:
-    if why := missing():
+    why = missing()
+    if why:
         pytest.skip(why)
     folder = new_folder()
     said: list[str] = []

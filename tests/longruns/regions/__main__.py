@@ -60,7 +60,8 @@ def _options() -> argparse.Namespace:
         parser.add_argument(f"--{name}", type=type(default), default=default, metavar="N", help=f"{meaning} ({default:g})")
     parser.add_argument("--json", action="store_true")
     options = parser.parse_args()
-    if unknown := set(options.parts) - set(PARTS):
+    unknown = set(options.parts) - set(PARTS)
+    if unknown:
         parser.error(f"no such part: {', '.join(sorted(unknown))}; there are: {', '.join(PARTS)}")
     for name in sizes:
         if not getattr(options, name.replace("-", "_")) > 0:

@@ -83,7 +83,8 @@ class _Run:
         give_up_at = time.monotonic() + MEET_TIMEOUT_S
         while True:
             await asyncio.to_thread(self._merge, ledger)
-            if not (wrong := await self._unmet(ledger, 2.0)) or time.monotonic() > give_up_at:
+            wrong = await self._unmet(ledger, 2.0)
+            if not wrong or time.monotonic() > give_up_at:
                 return wrong
 
     def _conflicts(self, ledger: Ledger) -> list[dict[str, str]]:
@@ -97,7 +98,8 @@ class _Run:
 
     def _merge(self, ledger: Ledger) -> None:
         """Each merge is one atomic push, which fails if the branch has moved meanwhile."""
-        if not (conflicts := self._conflicts(ledger)):
+        conflicts = self._conflicts(ledger)
+        if not conflicts:
             return
         with tempfile.TemporaryDirectory(prefix="gitquorum-merge-") as name:
             folder = Path(name)

@@ -197,7 +197,8 @@ class Damages:
         path = self._damage(kind, name)
         damage = Damage(len(self.done) + 1, kind, name, str(path), time.time())
         self.done.append(damage)
-        if (removed := self.folder / "removed").exists():
+        removed = self.folder / "removed"
+        if removed.exists():
             shutil.rmtree(removed)  # deleting is slow, so the damage was done by renaming the folder
         first = wait(lambda: self._first(damage), MET_S, f"somebody asks for {name}", 0.02)
         give_up_at = time.time() + REPAIRED_S + 10

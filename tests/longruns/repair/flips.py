@@ -339,7 +339,8 @@ def rows(path: Path) -> Any:
     """
     with tempfile.TemporaryDirectory(prefix="r3-rows-") as folder:
         for suffix in ("", "-wal"):
-            if (source := path.with_name(path.name + suffix)).exists():
+            source = path.with_name(path.name + suffix)
+            if source.exists():
                 shutil.copy2(source, folder)
         try:
             with closing(sqlite3.connect(Path(folder) / path.name)) as db:

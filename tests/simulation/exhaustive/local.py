@@ -727,7 +727,8 @@ class Step:
         digest = local.register.voters.digest
         position = effect.change.position
         certificate = Certificate(REPOSITORY, digest, effect.quorum, position, effect.ballot, votes, decision)
-        if flaw := certificate.flaw(local.register.voters, genuine):
+        flaw = certificate.flaw(local.register.voters, genuine)
+        if flaw:
             raise Broken(f"{local.me} makes an invalid certificate: {flaw}")
         self.facts.append(
             actions.Decided(position, effect.quorum, handover.new if (handover := effect.change.handover) else None)

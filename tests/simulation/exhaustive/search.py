@@ -99,7 +99,8 @@ class Search:
                     if progress is not None and now - reported_at > PROGRESS_S:
                         reported_at = now
                         progress(found)
-                if problem := self._problem(state):
+                problem = self._problem(state)
+                if problem:
                     self._fail(problem, state, None)
                     break
                 successors = space.successors(state)

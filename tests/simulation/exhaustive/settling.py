@@ -39,7 +39,8 @@ class Settling:
             for live in combinations(members, size):
                 if sum(not self._space.parts.locals[row[n]].rejoining for n in live) < least:
                     continue  # a rejoining voter counts as failed until a majority of the others is up (R4)
-                if problem := self._of(row, aux, live):
+                problem = self._of(row, aux, live)
+                if problem:
                     return f"with only {', '.join(self._space.parts.names[n] for n in live)} left: {problem}"
         return ""
 
@@ -73,7 +74,8 @@ class _Run:
                 return broken
         passed: list[tuple[object, ...]] = []
         for turn in range(ROUNDS_MAX):
-            if broken := self._drain():
+            broken = self._drain()
+            if broken:
                 return broken
             self._known.rounds_most = max(self._known.rounds_most, turn)
             key = (turn, self._live, *self._row, self._space.history_vars_of[self._aux])
@@ -81,7 +83,8 @@ class _Run:
                 self._known.good.update(passed)  # no work is running, so any later run from this state ends the same way
                 return ""
             passed.append(key)
-            if broken := self._nudge(turn):
+            broken = self._nudge(turn)
+            if broken:
                 return broken
         return self._unsettled()
 

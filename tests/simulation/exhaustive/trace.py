@@ -36,7 +36,8 @@ def _ending(space: Space, state: bytes) -> Iterator[str]:
         yield f"     {local.me} {'up' if local.up else 'down'}: {describe_record(local.record)}; {local.coordinator!r}"
     flying = [parts.packets[packet] for packet in space.nets[net]]
     yield from sorted(f"     on its way: {one.sender} → {one.to}: {_tagged(one.message)}" for one in flying)
-    if broken := space.invariant(row, aux):
+    broken = space.invariant(row, aux)
+    if broken:
         yield f"     BROKEN: {broken}"
     elif space.at_rest(row) and (problem := Settling(space).problem(row, aux)):
         yield f"     BROKEN: {problem}"

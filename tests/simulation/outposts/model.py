@@ -226,11 +226,13 @@ class Explorer:
     def _write(self, state, index, who):
         job = state.jobs[index]
         idle = state._replace(jobs=_put(state.jobs, index, Job(job.number, job.name)))
-        if not (choices := self._choices(job, state)):
+        choices = self._choices(job, state)
+        if not choices:
             yield f"{who} gives up", idle
         for what, target, updates in choices:
             before = state.ends[target]
-            if (after := _written(before, updates)) is None:
+            after = _written(before, updates)
+            if after is None:
                 self.counts["rejected"] += 1
                 yield f"{who} is rejected", idle
                 continue

@@ -49,7 +49,8 @@ class Backfill:
         if len(peer.disk.history) < version or not entries:
             return False
         assert above is not None
-        if lies := sim.conditions.lie() is not None:
+        lies = sim.conditions.lie() is not None
+        if lies:
             entries[0] = _altered(entries[0])
         try:
             entries = catch_up.leading_to(REPOSITORY, above.change.base, entries)
@@ -60,7 +61,8 @@ class Backfill:
             return False
         for entry in entries:
             sim.invariants.committed(entry.change)
-            if history[at := entry.change.base.version] is None:
+            at = entry.change.base.version
+            if history[at] is None:
                 history[at] = entry
                 sim.occasions[Occasion.FILLED] += 1
                 sim.log(node.name, f"has the skipped version {at + 1} from {peer.name}")

@@ -653,7 +653,8 @@ class Node:
         votes = (*effect.votes, own)
         digest = self.register.voters.digest
         certificate = Certificate(REPOSITORY, digest, effect.quorum, position, effect.ballot, votes, decision)
-        if flaw := self.sim.flaw(certificate, self.register.voters):
+        flaw = self.sim.flaw(certificate, self.register.voters)
+        if flaw:
             raise Broken(f"{self.name} makes an invalid certificate: {flaw}")
         self.sim.invariants.decided(effect.change, effect.quorum)
         if effect.change.handover and effect.change.requests[0].node != self.name:
@@ -689,7 +690,8 @@ class Node:
 
     def _transmit(self, to: NodeId, message: Message) -> None:
         """Puts a message into the outbox for its receiver (M2). The message is lost if the node crashes before sending it."""
-        if (gathers_s := self.sim.conditions.gathers(self.name)) is None:
+        gathers_s = self.sim.conditions.gathers(self.name)
+        if gathers_s is None:
             self._seal(to, (message,))
             return
         if to not in self._boxes:
@@ -748,7 +750,8 @@ class Node:
     # ------------------------------------------------------------ objects
 
     def _stage(self, change: Change, holders: tuple[NodeId, ...], tries: int) -> None:
-        if problem := self.get(change, holders) or self.get_files(change):
+        problem = self.get(change, holders) or self.get_files(change)
+        if problem:
             self.sim.refusals.unable(self.name)
             if tries < 5:
                 self.after(0.2, self._stage, change, holders, tries + 1)
@@ -760,7 +763,8 @@ class Node:
 
     def get(self, change: Change | Needs, holders: tuple[NodeId, ...]) -> str:
         """Fetches and fsyncs the objects of a change or a snapshot. Returns the reason if that fails."""
-        if missing := [each for each in change.packs if not self.disk.holds((each,))]:
+        missing = [each for each in change.packs if not self.disk.holds((each,))]
+        if missing:
             if not self.sim.conditions.may_stage(self.name):
                 return "nobody in reach has the objects"
             others = (name for name in dict.fromkeys((*holders, *self.sim.nodes)) if name != self.name)
@@ -772,7 +776,8 @@ class Node:
 
     def get_files(self, change: Change) -> str:
         """Fetches a change's large files before voting (L1). A node that learns the change without voting skips the files."""
-        if missing := set(change.files) - self.disk.files:
+        missing = set(change.files) - self.disk.files
+        if missing:
             peers = (node for node in self.sim.nodes.values() if node is not self and missing <= node.disk.files)
             if not (self.sim.conditions.may_stage(self.name) and any(map(self.reaches, peers))):
                 return "nobody in reach has the large files"

@@ -199,5 +199,6 @@ class Disk:
         return all(pack.sha256 in self.objects or any(pack.sha256 in held for held in self.stage.values()) for pack in packs)
 
     def keep(self, owner: str, packs: Iterable[PackRef]) -> None:
-        if wanted := {pack.sha256 for pack in packs}:
+        wanted = {pack.sha256 for pack in packs}
+        if wanted:
             self.stage.setdefault(owner, set()).update(wanted)

@@ -130,9 +130,11 @@ class Invariants:
         """Checks that a restarted node remembers every promise and vote that it sent in this incarnation. The node may forget
         the promises and votes that it sent before it left the repository's voters."""
         key = (node, incarnation)
-        if (told := self._promised.get(key, NO_BALLOT)) > record.promised and told.set_number >= departed:
+        told = self._promised.get(key, NO_BALLOT)
+        if told > record.promised and told.set_number >= departed:
             raise Broken(f"{node} promised {told}, and wakes with {record.promised}: a promise fell")
-        if (told := self._voted.get(key, NO_BALLOT)) > record.accepted_ballot and told.set_number >= departed:
+        told = self._voted.get(key, NO_BALLOT)
+        if told > record.accepted_ballot and told.set_number >= departed:
             raise Broken(f"{node} voted yes at {told}, and wakes with {record.accepted_ballot}: its vote is forgotten")
 
     def named(self, change: Change) -> None:
@@ -193,9 +195,11 @@ class Invariants:
             raise Broken(f"two changes were decided for version {position.version}")
         if position.digest in self._aborted:
             raise Broken(f"{names(change)} was certainly aborted, and is decided")
-        if (holders := self._holders(position)) < quorum:
+        holders = self._holders(position)
+        if holders < quorum:
             raise Broken(f"{names(change)} is decided with a quorum of {quorum}, and on {holders} disks")
-        if (handover := change.handover) and self._holders(change.base, handover.new) <= len(handover.new.nodes) // 2:
+        handover = change.handover
+        if handover and self._holders(change.base, handover.new) <= len(handover.new.nodes) // 2:
             raise Broken(f"{names(change)} hands over to a majority that lacks version {change.base.version}")
 
     def valued(self, after: Register) -> None:
@@ -233,14 +237,16 @@ class Invariants:
             self._sim.occasions[Occasion.LABELED] += change.kind is ChangeKind.LABEL
             if any(self.judged[stem(txn)] < self.reference.labeled for txn in change.txns if stem(txn) in self.judged):
                 raise Broken(f"{names(change)} was judged by an older list than the label")
-            if wrong := self.reference.apply(change):
+            wrong = self.reference.apply(change)
+            if wrong:
                 raise Broken(f"{names(change)} {wrong}")
 
     def closed(self, tries: Iterable[TxnId], version: int) -> None:
         """Records the result of a lookup. An attempt in ``tries`` counts as aborted unless it committed by ``version``."""
         for txn in tries:
             self._closed[txn] = min(version, self._closed.get(txn, version))
-            if (at := self._in_history.get(stem(txn), 0)) > version and txn in self._digests[at].txns:
+            at = self._in_history.get(stem(txn), 0)
+            if at > version and txn in self._digests[at].txns:
                 raise Broken(f"{txn} is in history, and looked up as aborted")
 
     def aborted(self, change: Change) -> None:

@@ -331,7 +331,8 @@ class Membership:
         return self._learn(wanted) or self._take_over(wanted)
 
     def _restore(self, wanted: Restore) -> None:
-        if problem := self.restore(wanted):
+        problem = self.restore(wanted)
+        if problem:
             self._node.after(RESTORE_PAUSE_S, self._feed, Restored(wanted.repository, problem))
         else:
             self._feed(Restored(wanted.repository))

@@ -95,7 +95,8 @@ class Reader:
 
     def _answered(self, peer: "Node", question: Question, status: Status, epoch: JournalEpoch, known: Incarnations) -> None:
         self._node.membership.learn(known)
-        if later := moved(question.voters, status):
+        later = moved(question.voters, status)
+        if later:
             self._node.catch_up(later.committed.version, later.voters.nodes, later.committed)
         if (
             not question.closed

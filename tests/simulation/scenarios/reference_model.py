@@ -57,7 +57,8 @@ class ReferenceModel:
         elif change.kind is ChangeKind.MARK:
             self._marked, self._stays[position.version] = position.version, self.reached(self._refs) & before
         elif handover := change.requests[0].handover:
-            if wrong := self._hand_over(handover.new):
+            wrong = self._hand_over(handover.new)
+            if wrong:
                 return wrong
         elif label := change.requests[0].label:
             if label.version <= self.labeled:
@@ -87,7 +88,8 @@ class ReferenceModel:
         ).value
         after = self.objects(self._packs)
         self._had |= after
-        if lost := self.reached(self._refs) & self._had - after:
+        lost = self.reached(self._refs) & self._had - after
+        if lost:
             return f"leaves a ref without its object {min(lost)}"
         if any(POINTERS[name] not in self._files for name in self.reached(self._refs) & POINTERS.keys()):
             return "leaves a pointer without its large file"

@@ -51,7 +51,8 @@ class Refusals:
             self._down[node] = self._troubles[-1]
 
     def back(self, node: NodeId) -> None:
-        if trouble := self._down.pop(node, None):
+        trouble = self._down.pop(node, None)
+        if trouble:
             trouble.ends_at = self._sim.now
 
     def check(self, txn: TxnId, node: NodeId, submitted_at: float, answered_at: float, outcome: Outcome) -> None:

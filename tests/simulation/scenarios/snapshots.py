@@ -59,9 +59,11 @@ def _false(peer: "Node", honest: Snapshot) -> SnapshotPage | None:
     lie = peer.sim.conditions.lie()
     doubt = peer.disk.record.in_doubt
     if lie is Lie.REF and honest.register.refs:
-        return structs.replace(page := honest.page(0), refs=page.refs[1:])
+        page = honest.page(0)
+        return structs.replace(page, refs=page.refs[1:])
     if lie is Lie.PACK and honest.register.packs:
-        return structs.replace(page := honest.page(0), pack_list=page.pack_list[1:])
+        page = honest.page(0)
+        return structs.replace(page, pack_list=page.pack_list[1:])
     if lie in (Lie.UNDECIDED, Lie.BORROWED) and doubt is not None:
         entry = HistoryEntry(doubt, honest.entry.certificate if lie is Lie.BORROWED else None, 0)
         return Snapshot(honest.register.applied(doubt), entry).page(0)

@@ -89,7 +89,8 @@ def link(name, subject, *, add):
 
 def unlink(name, subject=None):
     def effect(e):
-        e.require_admin(account := e.find(name, "user"))
+        account = e.find(name, "user")
+        e.require_admin(account)
         e.model.logins = {each: at for each, at in e.model.logins.items() if at != account or subject not in (None, each)}
 
     return Edit(("user", "unlink", name, "corp", *filter(None, [subject])), effect)
@@ -97,7 +98,8 @@ def unlink(name, subject=None):
 
 def create_token(holder, name, may, refs=()):
     def effect(e):
-        e.require_admin(number := e.find(holder))
+        number = e.find(holder)
+        e.require_admin(number)
         e.model.tokens[name] = Token(number, may, refs, e.caller.holder)
 
     limits = (word for pattern in refs for word in ("--refs", pattern))

@@ -53,7 +53,8 @@ class Editing:
 
     def administered(self, name, kind=None):
         """Returns the repository or owner, of which the caller must be an admin."""
-        self.require_admin(number := self.find(name, kind))
+        number = self.find(name, kind)
+        self.require_admin(number)
         return self.model[number]
 
     def require_admin(self, target=None):
@@ -88,7 +89,8 @@ def perform(s, *edits):
             model = s.model
             for edit, result in order:
                 model = model if _has_lost_its_name(s.model, model, edit, result) else _outcome(model, edit, result)
-            if problem := facts.difference(shown, facts.of_model(model)):
+            problem = facts.difference(shown, facts.of_model(model))
+            if problem:
                 raise Violation(f"the cluster {problem}")
         except Violation as violation:
             problems.append(f"after {', then '.join(repr(' '.join(edit.words)) for edit, _ in order)}: {violation}")
@@ -139,7 +141,8 @@ def _caller_for(s, edit):
 def _applied(model, edit, by, result=None):
     """Returns the ``Editing`` of a changed copy of the model, or ``None`` if the command must be refused."""
     try:
-        edit.effect(editing := Editing(deepcopy(model), by, result))
+        editing = Editing(deepcopy(model), by, result)
+        edit.effect(editing)
     except Refused:
         return None
     return editing

@@ -66,7 +66,8 @@ def probe(s, credential, request, state=None):
     state = state or s.pick(("success", "success", "failure"))
     name, was_allowed, answer = send(s, credential, request, state)
     said = f"{credential} may{'' if is_allowed else ' not'} {kind} {request.ref} {request.commit or ''} in {name}"
-    s.cluster.record(said := " ".join(said.split()))
+    said = " ".join(said.split())
+    s.cluster.record(said)
     require(was_allowed == is_allowed, f"{said}, but the answer is {answer}")
     s.counts[situation_of(kind, is_allowed)] += 1
     s.probed.add((kind, is_allowed))

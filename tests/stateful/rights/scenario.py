@@ -107,7 +107,8 @@ class RightsScenario(Scenario):
         return facts.of_cluster({name: each for name, each in records.items() if name != TEMPLATE}, repositories)
 
     def require_as_modeled(self, when):
-        require(not (problem := facts.difference(self.shown(), facts.of_model(self.model))), f"{when}, the cluster {problem}")
+        problem = facts.difference(self.shown(), facts.of_model(self.model))
+        require(not problem, f"{when}, the cluster {problem}")
 
     # ------------------------------------------------------------ choices
 

@@ -61,12 +61,14 @@ def fill_backup_disk(s):
         raise NoEffect
     s.write_randomly(2)
     with s.cluster.full_disk(folder_of(s), free_bytes=0):
-        if not (result := _run(s, "backup", folder_of(s), "--keep", 1)).code:
+        result = _run(s, "backup", folder_of(s), "--keep", 1)
+        if not result.code:
             return  # it has made room by itself
         commands = printed_commands(result.err)
         require(commands, f"the backup disk is full, and no command is suggested: {result.err}")
         for arguments in commands:
-            require(not (followed := _run(s, *arguments)).code, f"the suggested command failed: {followed.err}")
+            followed = _run(s, *arguments)
+            require(not followed.code, f"the suggested command failed: {followed.err}")
     back_up(s, 1)
 
 

@@ -29,7 +29,8 @@ def join_and_leave(s):
     for _ in range(2):
         result = s.cluster.operate("user", "remove", account, "--yes", "--revoke")
         require(not result.code, f"user remove failed: {result.err}")
-    require(not (left := s.read("/-/departures")["removed"]), f"removed names have left {left}")
+    left = s.read("/-/departures")["removed"]
+    require(not left, f"removed names have left {left}")
     require(s.send("PATCH", "/access", {account: {"kind": "user"}}).status == 422, "a removed name was used again")
 
 

@@ -32,7 +32,8 @@ def check_restored(s, saved, left_out):
 
 @cluster_check
 def check_logins(s):
-    require((shown := _shown(s)) == s.model.logins, f"ada has the logins {shown}, not {s.model.logins}")
+    shown = _shown(s)
+    require(shown == s.model.logins, f"ada has the logins {shown}, not {s.model.logins}")
 
 
 def _shown(s):

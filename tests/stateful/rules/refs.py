@@ -103,7 +103,8 @@ def check_refs(s, name, repository):
     shown = s.read(f"/repos/{name}/refs")
     refs = {each["name"]: each["oid"] for each in shown["refs"]} | {"HEAD": shown["head"]}
     require_equal(refs, {ref: target.oid for ref, target in repository.refs.items()} | {"HEAD": repository.head}, name)
-    if targets := [target for target in repository.refs.values() if s.is_unverified(name, target.oid)]:
+    targets = [target for target in repository.refs.values() if s.is_unverified(name, target.oid)]
+    if targets:
         check_content(s, name, targets)
 
 

@@ -35,7 +35,8 @@ def edit_release(s):
 @rule(1, writes=True)
 def shorten_notes(s):
     name, key, release = _some_release(s)
-    if not (body := release.fields["body"][: len(release.fields["body"]) // 2]):
+    body = release.fields["body"][: len(release.fields["body"]) // 2]
+    if not body:
         raise NoEffect
     _save(s, name, key, {"body": body}, size_bytes=0)
     s.model.live[name].allow(len(body), requests=0)
@@ -122,7 +123,8 @@ def upload_many_assets(s):
     s.check()
     for _ in range(4):
         s.attempt(delete_asset)
-    s.write(name := s.focus, "DELETE", f"/api/v3/repos/{name}/releases/{key}")  # its assets would slow down every check
+    name = s.focus
+    s.write(name, "DELETE", f"/api/v3/repos/{name}/releases/{key}")  # its assets would slow down every check
     del s.model.live[name].releases[key]
 
 
@@ -140,7 +142,8 @@ def _some_release(s, key=None):
         with suppress(NoEffect):
             create_release(s)
     name, repository = s.repository()
-    return name, (key := key or s.pick(repository.releases)), repository.releases[key]
+    key = key or s.pick(repository.releases)
+    return name, key, repository.releases[key]
 
 
 def _save(s, name, key, changes, size_bytes):

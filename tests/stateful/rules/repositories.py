@@ -21,7 +21,8 @@ def turn_to_another_repository(s):
 def create_repository(s, name=None):
     name = name or _free_name(s)
     s.must("POST", "/repos", {"repo_id": name})
-    _add(s, name, Repository(number := next(s.numbers), {number}))
+    number = next(s.numbers)
+    _add(s, name, Repository(number, {number}))
     s.write_randomly(s.pick((0, 4, 8)))
 
 
@@ -30,7 +31,8 @@ def fork(s):
     parent, original = refs.with_commits(s)
     name = _free_name(s)
     s.must("POST", "/repos", {"repo_id": name, "from": parent})
-    copy = Repository(number := next(s.numbers), {number}, original.head, dict(original.refs), parent=original.number)
+    number = next(s.numbers)
+    copy = Repository(number, {number}, original.head, dict(original.refs), parent=original.number)
     copy.allowed_bytes = original.allowed_bytes  # it shares the parent's packs
     copy.orphans = set(original.orphans)
     _add(s, name, copy)
@@ -68,7 +70,8 @@ def delete(s, name=None):
 def create_and_delete(s):
     """Puts a repository in the trash, but leaves those alone that the other rules have filled."""
     s.must("POST", "/repos", {"repo_id": (name := f"acme/brief-{next(s.numbers)}")})
-    s.model.live[name] = Repository(number := next(s.numbers), {number})
+    number = next(s.numbers)
+    s.model.live[name] = Repository(number, {number})
     delete(s, name)
 
 
@@ -93,7 +96,8 @@ def undelete(s):
     key = _kept(s)
     name = _free_name(s)
     s.must("POST", f"/-/trash/{key}/undelete", {"to": name})
-    _add(s, name, (trashed := s.model.trash.pop(key)).repository)
+    trashed = s.model.trash.pop(key)
+    _add(s, name, trashed.repository)
     s.model.hooks |= {each: {**hook, "repos": [name]} for each, hook in trashed.hooks.items()}
 
 

@@ -78,7 +78,8 @@ def _interrupt_restore(s, about=""):
     s.cluster.record(f"the next restore is killed before its write number {step + 1}")
 
     def first_run():
-        if (result := s.cluster.operate("restore", backups.folder_of(s), *options, "--json")).out:
+        result = s.cluster.operate("restore", backups.folder_of(s), *options, "--json")
+        if result.out:
             s.backups.left_out = result.json["left_out"]
 
     if not killed_before(step, first_run, files=False, processes=False):
@@ -113,7 +114,8 @@ def restore_fully(s, *options):
         commands = backups.printed_commands(result.err)
         require(commands, f"the restore failed, and suggests no command: {result.err}")
         for command in (each for each in commands if each[0] == "restore"):  # other commands are alternatives
-            require(not (followed := _restore(s, command)).code, f"the suggested command failed: {followed.err}")
+            followed = _restore(s, command)
+            require(not followed.code, f"the suggested command failed: {followed.err}")
         s.counts[ADVISED] += 1
     for name, saved in wanted.items():
         held = any(repository.holds(saved) for repository in s.model.live.values())
@@ -125,14 +127,16 @@ def restore_fully(s, *options):
 
 def _restore(s, arguments):
     """Runs a restore, and adds what it has restored to the model."""
-    if not (result := s.cluster.operate(*arguments, "--json")).out:
+    result = s.cluster.operate(*arguments, "--json")
+    if not result.out:
         return result
     report = result.json
     model = s.model
     records, hooks = settings.shown_settings(s)
     failed = report["failed"].keys() - report["restored"]  # two backups may have different repositories under one name
     for name in sorted(s.listed().keys() - model.live.keys() - failed):
-        if saved := _original_of(s, name, arguments, report):
+        saved = _original_of(s, name, arguments, report)
+        if saved:
             shown = records.get(name, {})
             _check_omissions(s, name, saved, shown, report["left_out"] + s.backups.left_out)
             model.live[name] = replace(deepcopy(saved), number=next(s.numbers), parent=0, unreferenced={}, settings=shown)

@@ -66,7 +66,8 @@ def set_setting(s, name, key, value):
     settings[key], s.model.live[name].set_at[key] = value, time.time()
     if value is None:
         del settings[key]
-    if other := "internal" if key == "public" else "public" if key == "internal" and value else "":
+    other = "internal" if key == "public" else "public" if key == "internal" and value else ""
+    if other:
         settings.pop(other, None)
         s.model.live[name].set_at[other] = time.time()
     time.sleep(0.1)

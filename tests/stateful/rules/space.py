@@ -20,7 +20,8 @@ def fill_quota(s):
     """Tries every kind of write, with so little room that a request may fit only in part."""
     name, _ = refs.with_commits(s)
     s.attempt(releases.upload_asset)
-    for each in s.rng.sample(rules := writing_rules(), len(rules)):
+    rules = writing_rules()
+    for each in s.rng.sample(rules, len(rules)):
         time.sleep(1.1)  # a node reuses its count for a second
         settings.set_setting(s, name, "quota_bytes", max(1, _used_bytes(s, name) + s.pick((-1000, 600, 600, 1000))))
         s.attempt(each.action)
@@ -38,7 +39,8 @@ def collect_garbage(s, now=None):
         s.attempt(refs.force_push)
     path = f"/repos/{name}/sweep"
     before = _used_bytes(s, name)
-    if not (answer := s.send("POST", path, {"now": now})).ok:
+    answer = s.send("POST", path, {"now": now})
+    if not answer.ok:
         require(s.cluster.skewed and s.cluster.stopped, f"{name} was not swept: {answer}")
         raise NoEffect
     for _ in range(60):

@@ -119,7 +119,8 @@ def _show_as(command, env):
     bounds = []
     for words in command, [f"{name}={value}" for name, value in env.items()]:
         text = b"".join(os.fsencode(word) + b"\0" for word in words)
-        ctypes.memmove(start := libc.malloc(len(text)), text, len(text))
+        start = libc.malloc(len(text))
+        ctypes.memmove(start, text, len(text))
         bounds += start, start + len(text)
     segments = fields[26], fields[27], fields[45], fields[46], fields[47], libc.sbrk(ctypes.c_long(0)), fields[28]
     layout = struct.pack("12QIi", *segments, *bounds, 0, 0, -1)
@@ -159,7 +160,8 @@ def _fork_on_request(listener):
                 children.pop(pid).close()
         line, _ = listener.accept()
         request, outputs, *_ = socket.recv_fds(line, REQUEST_BYTES_MAX, 2)
-        if not (pid := os.fork()):
+        pid = os.fork()
+        if not pid:
             for inherited in listener, line, *children.values():
                 inherited.close()
             return *json.loads(request), outputs
@@ -192,7 +194,8 @@ def _serve(address):
         listener.bind(address)
         listener.listen()
         os.write(1, b"ready\n")
-        if forked := _fork_on_request(listener):
+        forked = _fork_on_request(listener)
+        if forked:
             _become(*forked)
             sys.exit(sys.modules["node.__main__"].main())
 

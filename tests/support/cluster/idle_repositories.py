@@ -207,7 +207,8 @@ class Idlers:
             if content is None:
                 os.makedirs(folder + below, mode)
             else:
-                os.write(file := os.open(folder + below, os.O_WRONLY | os.O_CREAT | os.O_EXCL, mode), content)
+                file = os.open(folder + below, os.O_WRONLY | os.O_CREAT | os.O_EXCL, mode)
+                os.write(file, content)
                 os.close(file)
         if not self._files:
             after = Register(create.repository, self._voters).applied(create).applied(push)

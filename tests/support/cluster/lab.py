@@ -156,7 +156,8 @@ def lab(
                 yield made
         finally:
             for node in home.load().nodes if home.exists else ():
-                if (process := processes.running(node)) is not None:
+                process = processes.running(node)
+                if process is not None:
                     process.send_signal(signal.SIGCONT)
             down(home, output, purge=True)
 

@@ -17,7 +17,8 @@ class Machines:
 
     def __init__(self, folder: Path, access: str = "open", count: int = 3) -> None:
         self._access = access
-        ports = range(start := base_port(), start + 3)
+        start = base_port()
+        ports = range(start, start + 3)
         self.urls = [f"https://localhost:{port}" for port in ports]
         self.folders = [folder / name for name in init_machines(folder, self.urls[:count], "machines", Recorder())["made"]]
         shutil.copy(self.folders[0] / "ca.pem", folder / "cert.pem")

@@ -28,7 +28,8 @@ def standing(cluster: Cluster, node: int) -> str:
 
 def incarnation(cluster: Cluster, node: int) -> int:
     def said() -> dict[str, Any] | None:
-        return found if "incarnation" in (found := health(cluster.url(node))) else None
+        found = health(cluster.url(node))
+        return found if "incarnation" in found else None
 
     return int(wait(said, REJOIN_S, f"node-{node} answers")["incarnation"])
 

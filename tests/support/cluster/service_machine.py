@@ -81,7 +81,8 @@ class ServiceMachine:
             path.chmod(0o755)
 
     def add_program(self, name: str, script: str) -> None:
-        (path := self.root / name).parent.mkdir(parents=True, exist_ok=True)
+        path = self.root / name
+        path.parent.mkdir(parents=True, exist_ok=True)
         path.write_text(f"#!/bin/sh\nroot={self.root}\n{script}\n")
         path.chmod(0o755)
 

@@ -17,7 +17,8 @@ def main(delay_s: float, command: list[str]) -> None:
     if os.fork():
         os.execv(command[0], command)
     while program not in select.select([program, listener], [], [])[0]:
-        if (call := seccomp.receive(listener)) is not None:
+        call = seccomp.receive(listener)
+        if call is not None:
             Timer(delay_s, seccomp.allow, (listener, call)).start()
 
 

@@ -39,7 +39,8 @@ class SyncLog:
 
 def set_delay(folder: Path, delay_s: float) -> None:
     """Delays the syncs of all files below ``folder``, including the syncs that already wait."""
-    (new := folder / "sync-delay.new").write_text(str(round(1000 * delay_s)))
+    new = folder / "sync-delay.new"
+    new.write_text(str(round(1000 * delay_s)))
     new.replace(folder / "sync-delay")
 
 

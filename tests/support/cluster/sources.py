@@ -143,7 +143,8 @@ def _docker(environ: Mapping[str, str]) -> "Source | str":
     wanted = (environ[IMAGE],) if environ.get(IMAGE) else IMAGES
     image = next((each for each in wanted if _is_here(each)), None)
     if image is None:
-        if why := _not_pulled(wanted[0]):
+        why = _not_pulled(wanted[0])
+        if why:
             return why
         image = wanted[0]
     return Source("docker", f"{image} in Docker, by testcontainers and by gitquorum up --broker docker", image=image)

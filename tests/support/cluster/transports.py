@@ -79,7 +79,8 @@ class MessagingNode:
         for tagged in batch:
             if tagged in asked:
                 continue
-            if (reply := self._replies.get(tagged.id)) is None or reply.done():
+            reply = self._replies.get(tagged.id)
+            if reply is None or reply.done():
                 self.unexpected.append(tagged)
             else:
                 reply.set_result(cast(TransportReply, tagged.message))
@@ -94,7 +95,8 @@ class MessagingNode:
         for tagged in batch:
             message = cast(TransportRequest, tagged.message)
             self.requests.append((sender, message))
-            if (reply := self._handler(sender, message)) is not None:
+            reply = self._handler(sender, message)
+            if reply is not None:
                 replies.append(TaggedMessage(tagged.id, reply))
         if replies:
             self.transport.post(sender, replies)

@@ -491,7 +491,8 @@ class FakeObjects:
         if self.failures or any(sha256(inline.pack).hexdigest() != inline.sha256 for inline in along):
             return None
         self.small |= {inline.sha256: inline for inline in along}
-        if len(held := self.inline(change.packs)) < len(change.packs):
+        held = self.inline(change.packs)
+        if len(held) < len(change.packs):
             return None
         for pack in change.packs:
             self.held.setdefault(pack.sha256, set()).add(change.position.digest)
@@ -524,7 +525,8 @@ class FakeObjects:
         self.staged[pack.sha256] = InlinePack(pack.sha256, content, index)
 
     async def stage_linked(self, name: str, pack: PackRef) -> bool:
-        if found := self.repositories.get(name, FakeRepository(RefName(""))).packs.get(pack.sha256):
+        found = self.repositories.get(name, FakeRepository(RefName(""))).packs.get(pack.sha256)
+        if found:
             self.staged[pack.sha256] = found
         return found is not None
 

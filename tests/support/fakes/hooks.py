@@ -66,7 +66,8 @@ class FakeReceivers:
         receiver = self._receiver
         posted = Posted(url, headers, body, self._node, asyncio.get_running_loop().time())
         receiver.tried.append(posted)
-        if (status := receiver.status(posted)) == 200:
+        status = receiver.status(posted)
+        if status == 200:
             receiver.taken.append(posted)
         receiver.open += 1
         receiver.open_most = max(receiver.open_most, receiver.open)
@@ -169,9 +170,11 @@ class HttpReceiver:
                     self.close_connection = True  # the node has timed out, or was killed
 
             def do_POST(self) -> None:
-                body = self.rfile.read(length := int(self.headers["Content-Length"]))
+                length = int(self.headers["Content-Length"])
+                body = self.rfile.read(length)
                 if len(body) == length:
-                    receiver.posted.append(posted := Posted(self.path, dict(self.headers), body))
+                    posted = Posted(self.path, dict(self.headers), body)
+                    receiver.posted.append(posted)
                     status, headers = receiver.answer(posted)
                     self.send_response(status)
                     for name, value in headers.items():

@@ -68,7 +68,8 @@ class FakeIssuer:
         form = await request.post()
         client = (form.get("client_id"), form.get("client_secret", ""))
         method = "client_secret_post"
-        if basic := request.headers.get("Authorization", "").removeprefix("Basic "):
+        basic = request.headers.get("Authorization", "").removeprefix("Basic ")
+        if basic:
             client = tuple(map(unquote_plus, b64decode(basic).decode().split(":")))
             method = "client_secret_basic"
         elif assertion := form.get("client_assertion"):

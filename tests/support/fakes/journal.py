@@ -96,7 +96,8 @@ class MemoryJournal:
         return max(self._last_write_s, next(ages, 0.0))
 
     async def measure_write_delay(self) -> None:
-        await asyncio.sleep(write_s := self.write_s)
+        write_s = self.write_s
+        await asyncio.sleep(write_s)
         self._last_write_s = write_s
 
     @property

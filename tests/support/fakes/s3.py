@@ -52,7 +52,8 @@ def bucket(tls: ssl.SSLContext | None = None) -> Iterator[Bucket]:
     with Bucket() as server:
         if tls:
             server.socket = tls.wrap_socket(server.socket, server_side=True)
-        (thread := threading.Thread(target=server.serve_forever, args=(0.02,))).start()
+        thread = threading.Thread(target=server.serve_forever, args=(0.02,))
+        thread.start()
         try:
             yield server
         finally:
@@ -100,7 +101,8 @@ class _Handler(BaseHTTPRequestHandler):
         size = int(self.headers["Content-Length"])
         if server.strikes("slow"):
             server.ended.wait(server.slow_s)
-        content = self.rfile.read(size // 2 if (killed := server.strikes("killed")) else size)
+        killed = server.strikes("killed")
+        content = self.rfile.read(size // 2 if killed else size)
         if killed or len(content) < size:
             return
         content = _flipped(content) if server.strikes("damages") else content

@@ -249,7 +249,8 @@ class FakeService:
     ) -> Outcome:
         register = self._register(name.key)
         if register.exists:
-            if again := self._original(name.key, key):
+            again = self._original(name.key, key)
+            if again:
                 return again
             return self._outcome(OutcomeKind.REJECTED, f"{register.name} exists")
         return self._write(register, ChangeKind.CREATE, actor="anonymous", head=head, key=key, name=str(name))
@@ -261,7 +262,8 @@ class FakeService:
     async def delete(self, name: RepositoryName, *, by: Credential, key: str | None, permanent: bool = False) -> Outcome:
         register = self._register(name.key)
         if not register.exists:
-            if again := self._original(name.key, key):
+            again = self._original(name.key, key)
+            if again:
                 return again
             return self._outcome(OutcomeKind.REJECTED, "repository does not exist")
         return self._write(register, ChangeKind.DELETE, actor="anonymous", head=None, key=key)

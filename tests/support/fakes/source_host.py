@@ -43,7 +43,8 @@ class Migration:
         host.otherwise = self._answer
 
     def add(self, name, **fields):
-        (work := self.add_empty(name, **fields)).commit()
+        work = self.add_empty(name, **fields)
+        work.commit()
         return work
 
     def add_empty(self, name, **fields):
@@ -51,7 +52,8 @@ class Migration:
         return Work.init(self._folder / f"{name}.git")
 
     def add_wiki(self, name, *, anonymous=False):
-        (work := Work.init(self._folder / f"{name}.wiki.git")).commit()
+        work = Work.init(self._folder / f"{name}.wiki.git")
+        work.commit()
         self.advertise(f"{name}.wiki", anonymous=anonymous)
         return work
 
@@ -79,7 +81,8 @@ class Migration:
         return {name: record for name, record in found.items() if "/" in name}
 
     def _answer(self, asked):
-        if (path := asked.path.partition("?")[0]) == LISTS[self._product]:
+        path = asked.path.partition("?")[0]
+        if path == LISTS[self._product]:
             return 200, list(self.listed.values()), {}
         if path in self._advertised:
             anonymous, answer = self._advertised[path]
@@ -91,7 +94,8 @@ class Migration:
 async def migration(folder, capsys, monkeypatch, product="gitea", **settings):
     monkeypatch.setattr(SourceApi, "pause", lambda *_: None)
     with answering(Server()) as host:
-        (sources := folder / "sources").mkdir()
+        sources = folder / "sources"
+        sources.mkdir()
         variables = settings_environment([(f"url.{sources}/.insteadOf", f"{host.url}/acme/")], os.environ)
         for name, value in (variables | {"GITQUORUM_SOURCE_TOKEN": "secret", "XDG_CACHE_HOME": str(folder / "cache")}).items():
             monkeypatch.setenv(name, value)

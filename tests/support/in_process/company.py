@@ -32,7 +32,8 @@ class Browser:
         self._nodes = list(nodes or here.apps)
 
     async def send(self, url: str, fields: dict[str, str] | None = None) -> Answer:
-        self._nodes.append(node := self._nodes.pop(0))
+        node = self._nodes.pop(0)
+        self._nodes.append(node)
         headers = {**BROWSER, "Cookie": "; ".join(map("=".join, self.cookies.items())), "Origin": ORIGIN}
         method, body = ("POST", urlencode(fields).encode()) if fields else ("GET", b"")
         answer = await ask(self.here.apps[node], method, url.removeprefix(ORIGIN), body, headers)

@@ -53,7 +53,8 @@ async def cluster_in_lockstep(folder: Path, **settings: Any) -> AsyncIterator[In
             patch.setattr(GitProcess, name, _timeless(loop, getattr(GitProcess, name)))
         async with AsyncExitStack() as stack:
             for node, box in cluster.boxes.items():
-                (data := folder / node).mkdir(parents=True)
+                data = folder / node
+                data.mkdir(parents=True)
                 box.journal = SqliteJournal.open(data, node=node, cluster=cluster.config(node).cluster)
                 stack.push_async_callback(box.journal.close)
                 box.journal._writer._wake.await_writer()

@@ -136,7 +136,8 @@ def sharing_verifications() -> contextlib.AbstractContextManager[object]:
 
 def config_of(**settings: Any) -> Config:
     """Validates the settings, and ignores the environment. Searching it for every setting takes most of ``Config()``'s time."""
-    BaseModel.__init__(config := Config.__new__(Config), **settings)
+    config = Config.__new__(Config)
+    BaseModel.__init__(config, **settings)
     return config
 
 

@@ -121,7 +121,8 @@ class WebSite:
 
     def client(self, name: str) -> Path:
         """Returns the client-side bare repository used for pushes to ``name``."""
-        if not (path := self.folder / "clients" / name).exists():
+        path = self.folder / "clients" / name
+        if not path.exists():
             git("init", "--quiet", "--bare", str(path))
         return path
 

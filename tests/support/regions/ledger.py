@@ -62,7 +62,8 @@ class Ledger:
     async def _difference(self, session: GitSession, home_url: str, far_url: str) -> str:
         try:
             home, far = [(await session.list(self.at(url))).refs for url in (home_url, far_url)]
-            if unequal := sorted(ref for ref in home.keys() | far.keys() if home.get(ref) != far.get(ref)):
+            unequal = sorted(ref for ref in home.keys() | far.keys() if home.get(ref) != far.get(ref))
+            if unequal:
                 return f"the ends differ in {len(unequal)} branches: {unequal[:5]}"
             lost = sorted(self.acknowledged - await asyncio.to_thread(self._commits_at, home_url))
         except FAILURES as error:

@@ -19,9 +19,11 @@ def test_pruning_keeps_every_file_that_the_backup_of_a_release_needs(release, tm
     with tarfile.open(RELEASES / release / "clean.tar.xz") as archive:
         for member in archive:
             if member.isfile() and Path(member.name).parts[0] == "backup":
-                (file := tmp_path / member.name).parent.mkdir(parents=True, exist_ok=True)
+                file = tmp_path / member.name
+                file.parent.mkdir(parents=True, exist_ok=True)
                 file.write_bytes(archive.extractfile(member).read())
-    last = Folder(path := tmp_path / "backup").numbers()[-1]
+    path = tmp_path / "backup"
+    last = Folder(path).numbers()[-1]
     shutil.copy(path / backup_file(last), path / backup_file(last + 1))
     assert prune(path, 1, Recorder())["kept"] == [last + 1]
     verify(path, Recorder())

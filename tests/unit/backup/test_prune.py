@@ -65,7 +65,8 @@ def test_a_full_disk_names_the_command_that_makes_room_without_writing(tmp_path,
 
 
 def test_pruning_can_be_killed_at_any_step(tmp_path):
-    fill(first := tmp_path / "first", {}, {}, {}, only_copy(1), only_copy(1))
+    first = tmp_path / "first"
+    fill(first, {}, {}, {}, only_copy(1), only_copy(1))
 
     def run(step):
         return prune(tmp_path / str(step), 1, Recorder(), give_up=[1])

@@ -15,7 +15,8 @@ def test_successors_are_found_without_reading_the_whole_list_for_each_repository
         states |= {name: "abandoned", (once := successor_id(name, name)): "abandoned", successor_id(once, once): "live"}
     listed = [SimpleNamespace(id=key, name=key, state=state) for key, state in states.items()]
     monkeypatch.setattr(identity, "all_copies", lambda *_, **__: listed)
-    monkeypatch.setattr(identity, "may_succeed", asked := Mock(wraps=may_succeed))
+    asked = Mock(wraps=may_succeed)
+    monkeypatch.setattr(identity, "may_succeed", asked)
     found = identity.Identity(Mock(), Mock())
     for name in names:
         expected = sorted(key for key, state in states.items() if state == "live" and may_succeed(key, name))

@@ -55,7 +55,8 @@ def test_a_script_on_a_real_terminal_is_not_prompted(home, monkeypatch, in_scrip
     monkeypatch.delenv("MAKELEVEL", raising=False)
     command = [sys.executable, "-m", "node", "down", "--purge"]
     if in_script:
-        (script := home.folder / "clean.sh").write_text(f"{shlex.join(command)}\nexit $?\n")
+        script = home.folder / "clean.sh"
+        script.write_text(f"{shlex.join(command)}\nexit $?\n")
         command = ["sh", script]
     keyboard, terminal = os.openpty()
     with open(keyboard, "wb", buffering=0) as keys, open(terminal) as tty:

@@ -260,7 +260,8 @@ def test_messages_are_encrypted_and_bound_to_their_sender_and_recipient(machines
 
 def test_a_machine_that_joins_during_a_rotation_gets_both_keys(machines, tmp_path):
     assert [machines.run(1, f"{kind} rotate") for kind in KINDS] == [Exit.OK] * 3
-    (folder := tmp_path / "joined").mkdir()
+    folder = tmp_path / "joined"
+    folder.mkdir()
     for name, content in welcome(machines.configs[2], ()).files.items():
         (folder / name).touch(0o600)
         (folder / name).write_bytes(content)
@@ -367,7 +368,8 @@ def test_rotating_the_ca_of_a_helm_release_also_replaces_its_tls_key(tmp_path, c
 
 def test_a_custom_webhook_secret_survives_every_kind_of_rotation(machines):
     keys = HookKeys(machines.folders[2] / "hook.key")
-    box = encrypt_secret("chosen", first := keys.current())
+    first = keys.current()
+    box = encrypt_secret("chosen", first)
     for step in ("", "--finish --yes", "--now --yes"):
         assert machines.run(1, f"hook rotate {step}") == Exit.OK
         assert keys.current() != first

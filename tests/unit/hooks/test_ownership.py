@@ -162,7 +162,8 @@ async def test_the_admin_of_one_repository_sees_and_removes_only_that_part_of_a_
 async def test_the_pages_of_a_listing_have_each_hook_once(monkeypatch, limit):
     monkeypatch.setattr(hook_listing, "GRANTS_MAX", 2)
     async with HookCluster() as world:
-        await world.make("bob/web", *(names := [f"eve/r{number}" for number in range(5)]))
+        names = [f"eve/r{number}" for number in range(5)]
+        await world.make("bob/web", *names)
         await world.edit({name: {"grants": {"bob": "admin"}} for name in names})
         wanted = {"a": [names[4]], "b": names[1:4], "c": ["bob/web", names[0]], "d": ["bob/*"], "e": [names[2]]}
         for name, repos in wanted.items():

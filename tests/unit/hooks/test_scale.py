@@ -58,7 +58,8 @@ async def test_a_push_costs_the_same_beside_20_and_200_hooks(monkeypatch):
 async def test_a_restarted_node_reads_only_the_repositories_that_have_events_waiting(monkeypatch):
     monkeypatch.setattr(follower, "PAGE", 1)
     async with HookCluster(nodes=(A,)) as world:
-        await world.make(*(names := [f"bob/r{number}" for number in range(8)]))
+        names = [f"bob/r{number}" for number in range(8)]
+        await world.make(*names)
         for number, name in enumerate(names):
             await world.hook(name, name=f"h{number}")
         world.receiver.status = lambda posted: 503 if posted.data["repository"] == names[-1] else 200

@@ -23,7 +23,8 @@ class Clock:
 
 @pytest.fixture
 def clock(monkeypatch):
-    monkeypatch.setattr(cluster, "time", made := Clock())
+    made = Clock()
+    monkeypatch.setattr(cluster, "time", made)
     return made
 
 

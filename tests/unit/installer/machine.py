@@ -92,7 +92,8 @@ class Machine:
         self.set(restarts="")
 
     def stop(self) -> None:
-        if pid := int((self.systemd / "pid").read_text()):
+        pid = int((self.systemd / "pid").read_text())
+        if pid:
             with suppress(ProcessLookupError):
                 os.kill(pid, signal.SIGKILL)
         self.set(state="inactive", pid=0)

@@ -22,7 +22,8 @@ from tools.installer.switch import PROBE
 @pytest.fixture
 def checkout(tmp_path):
     for name in ("pyproject.toml", "README.md", build.RUNTIME_LOCK, build.BUILD_LOCK, "node/__init__.py", "api/__pycache__/a"):
-        (path := tmp_path / "checkout" / name).parent.mkdir(parents=True, exist_ok=True)
+        path = tmp_path / "checkout" / name
+        path.parent.mkdir(parents=True, exist_ok=True)
         path.write_text('__version__ = "1.0"\n')
     return tmp_path / "checkout"
 

@@ -82,6 +82,7 @@ async def test_a_journal_of_another_user_is_reported_and_left_in_place(tmp_path,
 
 
 def test_the_error_names_the_folder_if_a_file_cannot_be_created(tmp_path):
-    (folder := tmp_path / "alice/project.git/refs").mkdir(parents=True)
+    folder = tmp_path / "alice/project.git/refs"
+    folder.mkdir(parents=True)
     said = str(refusal(OSError(errno.EACCES, "Permission denied", f"{folder}/main.lock")))
     assert said.startswith("permission denied: alice/project.git/refs;")

@@ -129,7 +129,8 @@ async def test_a_drain_also_moves_a_repository_that_is_listed_but_was_never_crea
         cluster.lose(lambda _, to, message: isinstance(message, Claim) and message.repository == name.key)
         assert (await cluster.create(A, name)).kind is OutcomeKind.ABORTED
         cluster.heal()
-        await cluster.drain(leaver := cluster.voters(name).nodes[-1])
+        leaver = cluster.voters(name).nodes[-1]
+        await cluster.drain(leaver)
         await cluster.rebalanced()
         assert leaver not in cluster.voters(name).nodes
         assert not cluster.holders(name)

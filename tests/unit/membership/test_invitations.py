@@ -89,7 +89,8 @@ async def test_a_lone_founder_refuses_new_nodes_if_its_key_folder_is_read_only()
 
 async def replacement(box, node, key, *sources):
     text, _ = await box.service.nodes.invite_replacement("operator", node, sources)
-    return (invitation := InvitationText.parse(text)), invitation.request(public_text(key), HIGHEST, box.clock.wall_ms())
+    invitation = InvitationText.parse(text)
+    return invitation, invitation.request(public_text(key), HIGHEST, box.clock.wall_ms())
 
 
 @simulated

@@ -159,7 +159,8 @@ def test_the_advice_depends_on_what_prevents_the_renewal(tmp_path, monkeypatch):
 def test_the_command_that_doctor_prints_renews_the_certificate(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     assert main(["init", "--url", "https://127.0.0.1:3001"]) == 0
-    (node,) = Home(folder := next(tmp_path.glob("127.0.0.1*"))).load().nodes
+    folder = next(tmp_path.glob("127.0.0.1*"))
+    (node,) = Home(folder).load().nodes
     issued(folder, -830)
     found = node_configuration(node)
     assert found.state == "problem"
@@ -172,7 +173,8 @@ def test_the_command_promises_no_more_time_than_the_ca_has(tmp_path, monkeypatch
     monkeypatch.chdir(tmp_path)
     assert main(["init", "--url", "https://127.0.0.1:3001"]) == 0
     monkeypatch.setattr("node.crypto.authority.AUTHORITY_DAYS", days)
-    authority.create(folder := next(tmp_path.glob("127.0.0.1*")))
+    folder = next(tmp_path.glob("127.0.0.1*"))
+    authority.create(folder)
     ends_at = Validity.of(issued(folder)[0]).ends_at
     capsys.readouterr()
     code = main(["-C", str(folder), "renew-certificate"])

@@ -88,7 +88,8 @@ def test_a_handover_based_on_outdated_state_is_rejected():
 def test_voters_and_label_survive_a_deletion_and_are_included_in_a_snapshot():
     deleted = after(after(CREATED, ChangeKind.LABEL, label=Label(5)), ChangeKind.DELETE)
     moved = after(deleted, ChangeKind.HANDOVER, handover=REPLACE)
-    again = moved.applied(change := formed(moved, ChangeKind.CREATE))
+    change = formed(moved, ChangeKind.CREATE)
+    again = moved.applied(change)
     assert (moved.exists, again.voters, again.labeled) == (False, REPLACE.new, 5)
     text = msgspec.json.encode(Snapshot(again, HistoryEntry(change, None, 0)).page(0))
     assert proved(REPOSITORY, [msgspec.json.decode(text, type=SnapshotPage)], None, {again.position}).register == again

@@ -41,7 +41,8 @@ def steps(node, peers, faults):
     for reports in product(*(STAGES[: peer.peak + 1] for peer in peers)):
         yield node.at(levels.advance(node.levels, reports))
     for peer in peers:
-        if node.levels.accepts(level := peer.levels.sending):
+        level = peer.levels.sending
+        if node.levels.accepts(level):
             yield node.at(node.levels.received(level), has_new_data=node.has_new_data or peer.has_new_data)
     if "restart" in faults:
         yield node.at(replace(node.levels, sending=node.levels.active).restarted())

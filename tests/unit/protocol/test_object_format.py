@@ -88,7 +88,8 @@ def test_the_object_format_is_fixed_until_the_repository_is_recreated(chosen, ot
 
 @pytest.mark.parametrize("object_format", ObjectFormat)
 def test_a_snapshot_omits_the_object_format_for_sha1(object_format):
-    change = form(register := created(), [push("first", object_format)]).change
+    register = created()
+    change = form(register, [push("first", object_format)]).change
     register = register.applied(change)
     encoded = msgspec.json.encode(Snapshot(register, HistoryEntry(change, None, 0)).page(0))
     assert (b"format" in encoded) == (object_format is SHA256)

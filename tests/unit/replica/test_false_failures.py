@@ -60,7 +60,8 @@ async def test_a_push_that_is_checked_again_is_neither_reported_as_rejected_nor_
             seen.append((await record_of(cluster, B, TXN)).outcome)
             return await submit(submitted, watch)
         recorder.begin(NAME.key, ChangeKind.UPDATE, submitted.request, watch)
-        recorder.end(TXN, rejected := Outcome(OutcomeKind.REJECTED, TXN, reason=reason, sent=False))
+        rejected = Outcome(OutcomeKind.REJECTED, TXN, reason=reason, sent=False)
+        recorder.end(TXN, rejected)
         return rejected
 
     async with InProcessCluster() as cluster:

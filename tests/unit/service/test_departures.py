@@ -152,7 +152,8 @@ async def test_locks_are_found_on_other_nodes_and_a_silent_node_is_named():
         for number in range(8):
             name = RepositoryName.parse(f"bob/r{number}")
             await cluster[A].service.names.create(name, by=OPERATOR, head=None, key=None)
-            if (voter := cluster[A].runtime.cluster.catalog.wanted(name.key)[0]) != B:
+            voter = cluster[A].runtime.cluster.catalog.wanted(name.key)[0]
+            if voter != B:
                 break
         assert voter != B
         await cluster[voter].service.locks.lock(name, "a.psd", by=Credential.of("bob-all"))

@@ -214,7 +214,8 @@ async def test_a_push_is_checked_again_if_its_repository_is_renamed_meanwhile(mo
         async def overtaken(*arguments):
             if not reasons:
                 committed(await client.rename(WEB, SITE))
-            reasons.append((outcome := await submit(*arguments)).reason)
+            outcome = await submit(*arguments)
+            reasons.append(outcome.reason)
             return outcome
 
         monkeypatch.setattr(replica, "submit", overtaken)

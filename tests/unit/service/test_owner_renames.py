@@ -196,7 +196,8 @@ async def test_webhooks_report_the_pushes_before_during_and_after_a_rename():
 
         async def push():
             nonlocal tip
-            committed(await client.push("acme/web", tip := tip + 1, tip - 1))
+            tip = tip + 1
+            committed(await client.push("acme/web", tip, tip - 1))
 
         await push()
         for old, new in (("bob", "rob"), ("acme", "corp")):

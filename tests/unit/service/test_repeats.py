@@ -392,7 +392,8 @@ async def test_a_repeat_is_not_written_to_the_next_holder_of_the_name(way):
             cluster[node].service.writes.repeats.advertised(register, ADA)
 
         await advertise(B, "acme/other")
-        committed(await cluster.send(A, CREATE, name=(old := await client.resolve("acme/web"))))
+        old = await client.resolve("acme/web")
+        committed(await cluster.send(A, CREATE, name=old))
         committed(await client.rename("acme/web", "acme/site"))
         committed(await (client.rename("acme/other", "acme/web") if way == "renamed" else client.create("acme/web")))
         await cluster.settle(1)

@@ -30,7 +30,8 @@ async def test_damaged_rows_are_ignored(tmp_path: Path) -> None:
 
 async def test_the_cursors_of_removed_hooks_are_pruned_page_by_page(tmp_path: Path, monkeypatch) -> None:
     monkeypatch.setattr("node.hooks.cursors.PRUNED_MAX", 2)
-    cursors = Cursors(file := SqliteCursors(tmp_path))
+    file = SqliteCursors(tmp_path)
+    cursors = Cursors(file)
     await file.save([WEB, API, *(HookCursor(f"hook:{name}@1", WEB.repository, 1, 1) for name in ("a", "x"))])
     assert [await cursors.prune(WEB.hook.__eq__) for _ in range(2)] == [True, False]
     assert set(await file.read(None)) == {WEB, API}

@@ -167,7 +167,8 @@ class Copier:
                 assets = {each.name: each for each in stored.assets} if stored else {}
                 for file in release.files:
                     if stored and len(self._errors) < ERRORS_MAX:
-                        with self._attempt(what := f"{release.text.tag_name}/{file.name}"):
+                        what = f"{release.text.tag_name}/{file.name}"
+                        with self._attempt(what):
                             self._copy_file(stored, file, assets.get(file.name), folder.path, what)
                 if len(self._errors) >= ERRORS_MAX:
                     break
@@ -238,7 +239,8 @@ class Copier:
         self._move.left_behind["release_files"] = (self._move.left_behind.get("release_files") or 0) + 1
 
     def _is_equal(self, file: File, asset: Asset) -> bool:
-        if sha256 := file.sha256 or self._checksums.get((file.url, file.version)):
+        sha256 = file.sha256 or self._checksums.get((file.url, file.version))
+        if sha256:
             return asset.digest == f"sha256:{sha256}"
         return asset.imported is not None and asset.imported.version == file.version
 

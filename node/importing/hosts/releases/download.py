@@ -36,7 +36,8 @@ class Download:
     def run(self) -> str:
         """Returns the file's SHA-256. Raises ``CommandError``."""
         self._check_size(self._file.size_bytes or 0)
-        if (response := self._api.patiently(self._attempt)).status not in (200, 206):
+        response = self._api.patiently(self._attempt)
+        if response.status not in (200, 206):
             problem = str(response.refusal())
             raise FileLost(problem) if response.status in (404, 410) else CommandError(problem)
         return self._sha256
@@ -72,7 +73,8 @@ class Download:
         with self.path.open("ab") as file:
             file.truncate(offset)
             while piece := read(url, answer, PIECE_BYTES):
-                self._check_size(offset := offset + len(piece))
+                offset = offset + len(piece)
+                self._check_size(offset)
                 file.write(piece)
                 self._progress.report(f"{self._file.name}: {megabytes(offset)} downloaded")
 

@@ -74,7 +74,8 @@ def releases(api: SourceApi, host: Host, hosted: HostedRepository, first: Respon
         files = []
         links = []
         for link in sorted(each.assets.links, key=lambda link: link.id):
-            if file := project.file_at(link.url, link.name):
+            file = project.file_at(link.url, link.name)
+            if file:
                 files.append(file)
             else:
                 links.append((link.name, link.url))

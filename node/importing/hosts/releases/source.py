@@ -89,7 +89,8 @@ def _releases(api: SourceApi, host: Host, hosted: HostedRepository, first: Respo
     except ListTooLong:
         found.truncated = True
     if any(not (each.draft or each.prerelease) for each in listed):
-        if (latest := api.get(f"{host.api_url(hosted.path)}/releases/latest")).status not in (200, 404):
+        latest = api.get(f"{host.api_url(hosted.path)}/releases/latest")
+        if latest.status not in (200, 404):
             raise latest.refusal()
         latest_id = latest.decoded(_Release, "a release").id if latest.status == 200 else None
     for each in listed:
@@ -140,7 +141,8 @@ def _fitted(release: Release, found: Releases) -> Release:
         if file.size_bytes == 0:
             found.leave("release_files", f"left out: {text.tag_name}/{file.name}, which is empty")
             continue
-        if (name := _free_name(file.name, files)) != file.name:
+        name = _free_name(file.name, files)
+        if name != file.name:
             found.notes.append(f"the file {text.tag_name}/{file.name} is named {name} here")
         label = "".join(filter(str.isprintable, file.label or file.name * (name != file.name)))
         files[name] = replace(file, name=name, label=label[:NAME_LENGTH_MAX])

@@ -76,7 +76,8 @@ class DiskObsoletePacks:
         name = on_disk.name
         async with self.kept(name), self._turn:
             try:
-                if (staying := needed()) is None:
+                staying = needed()
+                if staying is None:
                     return 0, 0
                 held = self._stage.held_names(on_disk.repository, on_disk.position.version)
                 going = frozenset(hide | delete).difference(staying, held)
@@ -130,7 +131,8 @@ def _survey(packs: Path) -> PackFiles:
     hidden_s: dict[str, float] = {}
     now = time.time()
     for pack in {file.partition(".")[0] for file in files} - shown:
-        if (last := next((pack + suffix for suffix in (HIDDEN, ".pack") if pack + suffix in files), None)) is not None:
+        last = next((pack + suffix for suffix in (HIDDEN, ".pack") if pack + suffix in files), None)
+        if last is not None:
             with suppress(FileNotFoundError):
                 found = os.lstat(f"{packs}/{last}")
                 since = found.st_mtime if last.endswith(HIDDEN) else found.st_ctime

@@ -175,7 +175,8 @@ def _scan(pack: bytes, object_format: ObjectFormat, inflated_bytes_max: int) -> 
         head, at = _inflate(pack, entry)
         if entry.base is not None:
             source, target = delta_sizes(head)
-            if target > (most := max(EXPANSION_FREE_BYTES, EXPANSION_MAX * source)):
+            most = max(EXPANSION_FREE_BYTES, EXPANSION_MAX * source)
+            if target > most:
                 raise PackRefused(f"delta expands {source} bytes to {target} bytes, exceeding the expansion limit of {most}")
             total += target
             _bound(total, inflated_bytes_max)

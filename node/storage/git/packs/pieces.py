@@ -66,12 +66,14 @@ def next_piece(
 
     while True:
         alternates.write_bytes(of_source + of_target)
-        if (left_bytes := size(*tips)) <= bytes_max:
+        left_bytes = size(*tips)
+        if left_bytes <= bytes_max:
             return NextPiece(None, held, left_bytes)
         commits = scratch.read(["rev-list", "--topo-order", "--reverse", "--stdin"], _sampled, revisions(tips))
         alternates.write_bytes(of_target)
         lines = scratch.git(["cat-file", "--buffer", "--batch-check=%(objectname)"], commits).splitlines()
-        if not (present := {Oid(line) for line in lines if " " not in line}):
+        present = {Oid(line) for line in lines if " " not in line}
+        if not present:
             break
         held |= present
     alternates.write_bytes(of_source + of_target)

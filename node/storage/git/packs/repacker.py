@@ -223,7 +223,8 @@ class DiskRepacker:
             if f"pack-{made}" != staged.name or describe(staged.name, pack, index) != staged:
                 raise PackRefused(f"{staged.name}: git builds a different index for this pack")
             try:
-                if problem := flaw(scratch, str(pack.with_suffix(""))):
+                problem = flaw(scratch, str(pack.with_suffix("")))
+                if problem:
                     raise PackRefused(f"{staged.name} {problem}")
             except MalformedPack as error:
                 raise PackRefused(f"cannot verify {staged.name}: {error}") from error
@@ -280,7 +281,8 @@ def make_bitmap(scratch: ScratchRepository, repository: Path, packs: Sequence[Pa
     names = {pack.name for pack in packs}
     _link(source, linked, names)
     with suppress(FileNotFoundError):  # git reuses the previous bitmap, and need not walk that history again
-        if (old := bitmap_of(repository)) and has_valid_trailer(old) and has_valid_trailer(repository / INDEX_OVER_PACKS):
+        old = bitmap_of(repository)
+        if old and has_valid_trailer(old) and has_valid_trailer(repository / INDEX_OVER_PACKS):
             _link(source, linked, named_in_index(repository) - names)
             for file in (*beside_index(source), source / PART_INDEX):
                 os.link(file, linked / file.name)

@@ -122,7 +122,8 @@ class SmallPacks:
             held.released, held.since = False, self._now()
 
     def drop_released(self, sha256: Digest) -> None:
-        if (held := self._held.get(sha256)) and held.released:
+        held = self._held.get(sha256)
+        if held and held.released:
             self._drop(sha256)
 
     def make_ample_room(self, size: int) -> bool:
@@ -247,19 +248,22 @@ class DiskStage:
 
     def _reap(self) -> None:
         self._reaper = None
-        if due := self._due():
+        due = self._due()
+        if due:
             self._threads.finish(self._unlink, due).add_done_callback(partial(self._reaped, due))
         self._schedule()
 
     def _reaped(self, due: list[Digest], removal: "asyncio.Future[None]") -> None:
         self._dying.difference_update(due)
-        if error := removal.exception():  # any remaining files are removed at the next start
+        error = removal.exception()
+        if error:  # any remaining files are removed at the next start
             log.debug("staged packs not removed", error=str(error))
 
     def _unlink(self, sha256s: Iterable[str]) -> None:
         for sha256 in sha256s:
             for suffix in (".idx", ".pack", ".pack.part", ".idx.part"):
-                if os.path.lexists(path := f"{self.folder}/{sha256}{suffix}"):  # most packs are small, and exist only in memory
+                path = f"{self.folder}/{sha256}{suffix}"
+                if os.path.lexists(path):  # most packs are small, and exist only in memory
                     Path(path).unlink(missing_ok=True)
 
     # ------------------------------------------------------------ small packs

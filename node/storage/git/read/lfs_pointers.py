@@ -61,7 +61,8 @@ def _contents(output: bytes) -> Iterator[bytes]:
     at = 0
     while at < len(output):
         start = output.index(b"\n", at) + 1
-        if not (size := output[at : start - 1]).isdigit():
+        size = output[at : start - 1]
+        if not size.isdigit():
             raise PackRefused(f"object {size.decode()}")
         at = start + int(size) + 1
         yield output[start : at - 1]

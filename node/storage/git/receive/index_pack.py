@@ -168,7 +168,8 @@ class IndexPack:
         while not self._interrupted and time.monotonic() < give_up_at:
             for pipe, _ in pipes.poll(POLL_MS):
                 if pipe == stdout.fileno():
-                    if not (piece := os.read(pipe, OUTPUT_BYTES_MAX)):
+                    piece = os.read(pipe, OUTPUT_BYTES_MAX)
+                    if not piece:
                         return self.verdict(output)
                     output = (output + piece)[:OUTPUT_BYTES_MAX]
                 elif not (pack := _unwritten(pipe, pack)):

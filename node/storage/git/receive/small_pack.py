@@ -83,7 +83,8 @@ class SmallPack:
             if base >= at or base not in self._names:
                 raise MalformedPack("invalid delta base offset")
             return self.objects[self._names[base]]
-        if (source := self.objects.get(bytes.fromhex(base))) is None:
+        source = self.objects.get(bytes.fromhex(base))
+        if source is None:
             raise MalformedPack("unresolved delta")
         return source
 

@@ -71,7 +71,8 @@ def _put_aside(folder: Path, target: Path) -> None:
     """Syncs the folder, then moves it. The sync is needed because the journal will not replay changes into a moved folder."""
     for here, _, files in os.walk(folder, topdown=False):
         for name in files:
-            if not (path := Path(here, name)).is_symlink():
+            path = Path(here, name)
+            if not path.is_symlink():
                 fsync(path)
         fsync(Path(here))
     folder.rename(target)

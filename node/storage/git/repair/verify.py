@@ -114,7 +114,8 @@ def _refs(folder: Path, register: Register) -> Iterator[Finding]:
     wrong += [ref for ref, value in packed.items() if ref not in loose and refs.get(ref) != value]
     wrong += [ref for ref in packed if ref not in refs and ref in loose]
     wrong += [ref for ref in refs if ref not in loose and ref not in packed]
-    if named := sorted({ref for ref in wrong if in_files(register.refs, ref)}):  # the next write removes journal-only refs
+    named = sorted({ref for ref in wrong if in_files(register.refs, ref)})
+    if named:  # the next write removes journal-only refs
         more = f" and {len(named) - SHOWN_MAX} more" if len(named) > SHOWN_MAX else ""
         shown = ", ".join(named[:SHOWN_MAX]).encode("utf-8", "backslashreplace").decode()  # a damaged name may not be UTF-8
         yield Finding("refs", f"the journal disagrees about {shown}{more}")

@@ -37,10 +37,12 @@ def rebuild(db: sqlite3.Connection, path: Path) -> None:
     repair.reindex(db)
     db.execute("COMMIT")
     db.execute("PRAGMA wal_checkpoint(PASSIVE)")  # overwrite the damaged pages; an active reader may postpone this
-    if wrong := "" if has_its_tables(db) else "its tables do not match the expected schema":
+    wrong = "" if has_its_tables(db) else "its tables do not match the expected schema"
+    if wrong:
         raise JournalDamaged(None, DamagedPart.DATABASE, wrong)
     with closing(connect_reader(path)) as anew:
-        if wrong := verify_database(anew, 0.0):
+        wrong = verify_database(anew, 0.0)
+        if wrong:
             raise JournalDamaged(None, DamagedPart.DATABASE, wrong)
     db.execute("BEGIN IMMEDIATE")
     epochs.mark_intact(db)

@@ -59,7 +59,8 @@ class FreshReads:
     def _connected(self) -> Iterator[sqlite3.Connection]:
         with self._changed:
             self._check_open()
-            self._open.add(db := connect_reader(self._path))
+            db = connect_reader(self._path)
+            self._open.add(db)
         try:
             yield db
         finally:

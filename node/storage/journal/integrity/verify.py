@@ -94,7 +94,8 @@ def _obsolete_packs(db: sqlite3.Connection) -> str:
     """Reports a row whose repository key is unknown. Such a key is corrupt, so the row is missing from its real repository."""
     for table in ("accepted", "refs", "packs", "files", "locks", "history", "history_blocks"):
         query = f"SELECT repository FROM {table} WHERE repository NOT IN (SELECT repository FROM registers) LIMIT 1"
-        if (row := db.execute(query).fetchone()) is not None:
+        row = db.execute(query).fetchone()
+        if row is not None:
             return f"a row of {table} belongs to {row[0]!r}, which is unknown"
     return ""
 

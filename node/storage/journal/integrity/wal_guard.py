@@ -139,7 +139,8 @@ class WalGuard:
         self._due, self._salt = self._end.frames + RETRY_PAGES, self._end.salt  # schedule a retry in case of failure
         file_check.renew_stamp(connection, self._stamp)
         self._stamps = file_check.stamps(connection)
-        if reason := self.overwritten():
+        reason = self.overwritten()
+        if reason:
             raise StorageError(reason)
         file_check.copy_back(connection, erase=erase)
         self._remember(connection)

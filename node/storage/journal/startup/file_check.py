@@ -47,7 +47,8 @@ def check(data_dir: Path, database: Path) -> None:
         what = "is missing" if header is None else "is empty"
         if log.exists() and log.stat().st_size > 0:
             raise _damaged(f"{database.name} {what}, but its write-ahead log exists")
-        if repositories := repositories_in(data_dir):
+        repositories = repositories_in(data_dir)
+        if repositories:
             raise _damaged(f"{database.name} {what}, but there are repositories ({', '.join(repositories)} …)")
     elif stamp_in(header) != CLOSED and not log.exists():
         raise _damaged(f"{log.name} is missing; it contained the latest acknowledged writes")

@@ -43,7 +43,8 @@ def open_checked(data_dir: Path, node: NodeId, cluster: str, lost: str, untouche
     """Like ``open_database``, but recovers from damage. If writes are known to be missing, ``lost`` gives the reason."""
     connection, identity = _open_checked(data_dir, node, cluster, untouched)
     try:
-        if reason := lost or _earlier_use(connection, data_dir):
+        reason = lost or _earlier_use(connection, data_dir)
+        if reason:
             lose(connection, reason)
     except sqlite3.Error as error:
         abandon(connection, data_dir / FOLDER_NAME / FILE_NAME)
@@ -74,7 +75,8 @@ def _earlier_use(db: sqlite3.Connection, data_dir: Path) -> str:
     """Detects a new journal in a used data directory. Such a node must not found a cluster. Returns the evidence, or ""."""
     if epochs.read_member_record(db).state is not MemberState.NEW or db.execute("SELECT 1 FROM registers").fetchone():
         return ""
-    if kept := moved_aside(data_dir / FOLDER_NAME):
+    kept = moved_aside(data_dir / FOLDER_NAME)
+    if kept:
         reason = f"its journal was moved to {FOLDER_NAME}/{kept[0].name} (gitquorum doctor tells whether it can be put back)"
     elif repositories := repositories_in(data_dir):
         reason = f"{FILE_NAME} is new, but there are repositories ({', '.join(repositories)} …)"

@@ -36,7 +36,8 @@ def candidates(db: sqlite3.Connection, after: str, limit: int) -> list[RepoId]:
 
 def piece(db: sqlite3.Connection, repository: RepoId, before_ms: int) -> Piece | None:
     """Builds the next block if one is due. Raises ``JournalDamaged`` if a row is damaged, as compression would hide that."""
-    if not (rows := _due(db, repository, before_ms)):
+    rows = _due(db, repository, before_ms)
+    if not rows:
         return None
     for row in rows:
         row.check()

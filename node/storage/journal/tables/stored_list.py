@@ -85,16 +85,19 @@ class Moment:
         row = None if in_gap else next(iter(self._list.query(f"{_ROWS} = ?", name)), None)
         for moment in self._onward():
             if name in moment.overwritten:
-                return (row := moment.overwritten[name]) and self._list.verified(row)
+                row = moment.overwritten[name]
+                return row and self._list.verified(row)
         if row is None and not in_gap:
             self._find_gap(name)
         return row and self._list.verified(row)
 
     def _find_gap(self, absent: RefName) -> None:
         """A corrupt name may have misled the search. If so, that name is in a neighbouring row."""
-        for neighbour in (neighbours := self._list.query(_NEIGHBOURS, absent)):
+        neighbours = self._list.query(_NEIGHBOURS, absent)
+        for neighbour in neighbours:
             self._list.verified(neighbour)
-        if names := [each[0] for each in neighbours]:
+        names = [each[0] for each in neighbours]
+        if names:
             below = (each for each in names if each < absent)
             above = (each for each in names if each > absent)
             self._gap = next(below, ""), next(above, ON_DISK_BEFORE)

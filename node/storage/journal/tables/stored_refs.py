@@ -165,7 +165,8 @@ class _Folders(Table[RefName, int]):
         """The differing tags in order. Searching them all for each new ref would make a large change quadratic."""
 
     def get(self, key: RefName, default: Any = None) -> Any:
-        if not stays_on_disk(folder := f"{key}/"):
+        folder = f"{key}/"
+        if not stays_on_disk(folder):
             return self._resident.folders.get(key, default)
         names = self._names = self._names or sorted(self._differing)
         inside = names[bisect_left(names, folder) : bisect_left(names, f"{key}0")]  # "0" is the character after the slash

@@ -96,7 +96,8 @@ def _peers(db: sqlite3.Connection) -> Iterator[str]:
     after = "~"
     while row := db.execute("SELECT prefix FROM tree_sums WHERE prefix > ? ORDER BY prefix LIMIT 1", (after,)).fetchone():
         peer = row[0][1:].partition("/")[0]
-        if (following := f"~{peer}/~") <= after or not peer.isascii():
+        following = f"~{peer}/~"
+        if following <= after or not peer.isascii():
             raise ValueError("a key in the hash tree is damaged")
         yield peer
         after = following

@@ -34,7 +34,8 @@ def plain(db: sqlite3.Connection, repository: str, since: int, until: int) -> Ge
 
 def at(db: sqlite3.Connection, repository: str, version: int) -> HistoryRow | None:
     """Returns the row of one version without verifying it. Raises ``JournalDamaged`` if the version's block is damaged."""
-    if (found := db.execute(_PLAIN, (repository, version - 1, version)).fetchone()) is not None:
+    found = db.execute(_PLAIN, (repository, version - 1, version)).fetchone()
+    if found is not None:
         return HistoryRow._make(found)
     return packed_at(db, repository, version)
 

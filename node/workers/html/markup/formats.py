@@ -22,7 +22,8 @@ def is_rendered(path: str) -> bool:
 
 def rendered(git: Git, job: PageJob, path: str, text: str) -> Markup | None:
     """Returns the HTML, or ``None`` if the converter fails or takes too long. Converters are imported on first use."""
-    if command := external.command_for(path):
+    command = external.command_for(path)
+    if command:
         to_html = partial(external.to_html, command, timeout_s=git.left_s)
     else:
         to_html = import_module(f"{__package__}.{'rst' if path.lower().endswith(RST) else 'markdown'}").to_html

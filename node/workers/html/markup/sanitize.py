@@ -76,7 +76,8 @@ class _Rewriter(HTMLParser):
     def finish(self) -> str:
         self.close()
         for at, given in self._links:
-            address = self._targets.address(href := given.pop("href"), ids=self._ids)
+            href = given.pop("href")
+            address = self._targets.address(href, ids=self._ids)
             self._html[at] = _tag("a", given | ({"href": address} if address else {"title": f"Not found: {href}"}))
         return "".join(self._html)
 
@@ -86,12 +87,14 @@ class _Rewriter(HTMLParser):
         if shown in self._open:
             self._open[shown] += 1
         for name in (given.pop("id", ""), given.get("name", "") if tag == "a" else ""):
-            if own := self._new_id(name):
+            own = self._new_id(name)
+            if own:
                 if shown in TAGS and tag not in (*HEADINGS, "img") and "id" not in given:
                     given |= own
                 else:
                     self._html.append(_tag("span", own) + "</span>")
-        if aligned := re.fullmatch(r"text-align: ?(\w+);?", given.get("style", "")):
+        aligned = re.fullmatch(r"text-align: ?(\w+);?", given.get("style", ""))
+        if aligned:
             given["align"] = aligned[1]
         if tag == "a" and "href" in given:
             self._links.append((len(self._html), given))
@@ -125,7 +128,8 @@ class _Rewriter(HTMLParser):
 
     def _new_id(self, name: str) -> dict[str, str]:
         """Returns the ``id`` attribute for this anchor, unless the document already uses that id."""
-        if not (name := anchor(name)) or name in self._ids:
+        name = anchor(name)
+        if not name or name in self._ids:
             return {}
         self._ids.add(name)
         return {"id": ID_PREFIX + name}

@@ -46,7 +46,8 @@ class Targets:
         if not parts.path:
             return fragment if name in ids else "#main" if name in ("", "top", "readme") else ""
         path = posixpath.normpath(posixpath.join(self._folder, unquote(parts.path)))
-        if (other := _REPOSITORY_PAGE.fullmatch(path)) and fits(path) and (page == "files" or other[1].startswith("raw/")):
+        other = _REPOSITORY_PAGE.fullmatch(path)
+        if other and fits(path) and (page == "files" or other[1].startswith("raw/")):
             return self._links(quote(other[1])) + fragment
         path = posixpath.normpath(f"/{path}").lstrip("/")
         page = "raw" if "raw" in parse_qs(parts.query) else page

@@ -102,7 +102,8 @@ class Gh:
 
 @pytest.mark.skipif(not GH, reason="gh is not installed")
 async def test_gh_manages_repositories_deploy_keys_and_releases(tmp_path):
-    (home := tmp_path / "home").mkdir()
+    home = tmp_path / "home"
+    home.mkdir()
     certificate, key = certify(tmp_path, timedelta(days=1), HOST)
     async with forwarding_site(tmp_path, public_url=f"https://{HOST}") as here, load_balancer(here, certificate, key) as proxy:
         gh = Gh(home, proxy, certificate)

@@ -47,13 +47,16 @@ async def check_root(here, ada, bob, guest):
         validate(model, await guest.get(V3 + path))
         await Api(here, A, "wrong")("GET", V3 + path, status=401)
     assert (await ada.get(f"{V3}/rate_limit"))["rate"]["remaining"] == 3600 * here.cluster.config(A).client_requests_per_s
-    validate("OrganizationSimple", groups := await ada.get(f"{V3}/user/orgs"))
+    groups = await ada.get(f"{V3}/user/orgs")
+    validate("OrganizationSimple", groups)
     assert ([each["login"] for each in groups], await bob.get(f"{V3}/user/orgs")) == (["acme"], [])
     for api, kinds in (ada, "Organization User Organization"), (guest, "Organization User User"):
-        validate("PublicUser", owners := [await api.get(f"{V3}/users/{name}") for name in ("acme", "bob", "typo")])
+        owners = [await api.get(f"{V3}/users/{name}") for name in ("acme", "bob", "typo")]
+        validate("PublicUser", owners)
         assert [each["type"] for each in owners] == kinds.split()
 
-    validate("FullRepository", web := await ada.get(f"{V3}/repos/acme/web"))
+    web = await ada.get(f"{V3}/repos/acme/web")
+    validate("FullRepository", web)
     assert web["owner"]["type"] == "Organization"
     assert await ada.get(f"{V3}/repositories/{web['id']}") == web
     for api, status in (bob, 404), (guest, 401):

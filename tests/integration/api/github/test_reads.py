@@ -29,8 +29,10 @@ async def test_the_api_handles_unusual_files_and_paths(tmp_path):
         assert b64decode((await api.get(listed[0]["url"].partition("3001")[2]))["content"]) == b"odd"
         assert (await api("GET", listed[0]["download_url"].partition("3001")[2])).body == b"odd"
         assert await api.get("contents/in") == await api.get("contents/d%2Fa")
-        validate("ContentSymlink", link := await api.get("contents/out"))
-        validate("ContentSubmodule", module := await api.get("contents/lib"))
+        link = await api.get("contents/out")
+        validate("ContentSymlink", link)
+        module = await api.get("contents/lib")
+        validate("ContentSubmodule", module)
         assert (link["target"], module["submodule_git_url"]) == ("../x", "../lib.git")
         validate("ContentTree", (await api("GET", "contents/d", accept="application/vnd.github.object+json")).json)
 

@@ -59,7 +59,8 @@ class Client(Api):
         return await super().__call__(method, path, body, status, **headers)
 
     async def shows(self, model, method, path, body=None, status=200, **headers):
-        validate(model, shown := (await self(method, path, body, status, **headers)).json)
+        shown = (await self(method, path, body, status, **headers)).json
+        validate(model, shown)
         return shown
 
     async def refuses(self, method, path, body, words, status=422):

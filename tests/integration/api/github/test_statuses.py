@@ -56,7 +56,8 @@ async def test_commit_statuses_appear_in_the_api_and_on_web_pages(tmp_path, monk
             assert combined["state"] == state
         validate("CombinedCommitStatus", combined)
         assert [each["context"] for each in combined["statuses"]] == ["ci/test", "default"]
-        validate("Status", listed := await api.get(f"statuses/{tip}"))
+        listed = await api.get(f"statuses/{tip}")
+        validate("Status", listed)
         assert [(each["state"], each["creator"]["login"]) for each in listed[::2]] == [("error", "ada"), ("pending", "ada")]
         assert await api.get("commits/main/statuses?per_page=2&page=2") == listed[2:]
         await api("POST", f"statuses/{first[:8]}", {"state": "success"}, 201)

@@ -95,7 +95,8 @@ async def test_every_route_checks_the_required_permission(site: LfsNode) -> None
         assert method == "HEAD" or hidden.json["message"] == absent.json["message"].replace("wee", "web")
     await site.edit({"acme/web": {"public": True}})
     for method, path, body, _, stranger in REQUESTS:
-        assert (answer := await site.ask("", method, path, body)).status == stranger, path
+        answer = await site.ask("", method, path, body)
+        assert answer.status == stranger, path
         assert ("lfs-authenticate" in answer.headers, "www-authenticate" in answer.headers) == (stranger == 401, False)
 
 

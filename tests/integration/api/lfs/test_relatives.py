@@ -48,8 +48,10 @@ class Family:
         return await self.ask(who, "GET", name, file_of(content.encode()).sha256)
 
     async def push(self, who: str, name: str, content: str, *options: bytes, ref: str = "refs/heads/topic"):
-        root = tree((b"100644", b"a", file := blob(pointer(content.encode()))))
-        command = Command(ref, ZERO_OID, (tip := commit(root)).oid)
+        file = blob(pointer(content.encode()))
+        root = tree((b"100644", b"a", file))
+        tip = commit(root)
+        command = Command(ref, ZERO_OID, tip.oid)
         pack = stream(pack_of(file, root, tip))
         by = Credential.of(self.tokens[who])
         return await push_to(self.web.service, RepositoryName.parse(name), [command], pack, by=by, options=options)
@@ -132,7 +134,8 @@ async def test_archiving_a_fork_reads_its_parent_only_once(family: Family, monke
     read = service.reads.read
     names = []
     monkeypatch.setattr(service.reads, "read", lambda name, *rest: names.append(name.key) or read(name, *rest))
-    with tarfile.open(fileobj=(source := BytesIO()), mode="w") as archive:
+    source = BytesIO()
+    with tarfile.open(fileobj=source, mode="w") as archive:
         for content in map(pointer, contents):
             (member := tarfile.TarInfo("file")).size = len(content)
             archive.addfile(member, BytesIO(content))

@@ -488,7 +488,8 @@ async def test_a_crowded_server_closes_only_its_longest_idle_connections(tmp_pat
     async with serving(tmp_path, replace(QUICK, connections_max=8, header_timeout_s=2, keep_alive_s=60)) as server:
         clients = []
         for _ in range(6):
-            clients.append(client := await server.connect())
+            client = await server.connect()
+            clients.append(client)
             await client.send(request)
             assert (await client.answer())[0] == 200
         for client in clients[:2]:

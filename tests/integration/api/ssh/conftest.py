@@ -13,7 +13,8 @@ from tests.support.waiting import wait
 @pytest.fixture(autouse=True)
 def _no_earlier_connections() -> None:
     """Tests inspect the children of the fork server, which is kept from earlier tests."""
-    if left := children():
+    left = children()
+    if left:
         for child in left:
             with suppress(psutil.NoSuchProcess):
                 child.kill()

@@ -40,7 +40,8 @@ async def test_markdown_keeps_its_first_heading_and_its_anchors(here):
 
 
 async def test_restructured_text_is_rendered_but_cannot_include_files(here, tmp_path):
-    (local := tmp_path / "local.svg").write_text("<svg>PRIVATE</svg>")
+    local = tmp_path / "local.svg"
+    local.write_text("<svg>PRIVATE</svg>")
     blocks = (
         "Title\n=====\nSee Title_, ``x`` and :class:`Y`.",
         ".. code:: python\n\n   import os",

@@ -55,7 +55,8 @@ async def git_account(it, **claims):
 
 
 async def browser_account(it, **claims):
-    await (browser := it.browser()).sign_in(**claims)
+    browser = it.browser()
+    await browser.sign_in(**claims)
     return await browser.account()
 
 
@@ -96,7 +97,8 @@ async def test_one_entra_link_admits_all_applications_of_a_person_and_none_of_an
         assert await git_account(it, **entra("for-git", OTHER_OID)) == ""
         assert await git_account(it, **entra("for-git", tid=OTHER_OID)) == "", "the issuer's URL names another tenant"
         assert await git_account(it, **entra("00u1")) == "bob", "a link to a subject keeps its precedence"
-        await (browser := it.browser()).sign_in(**entra("for-web"))
+        browser = it.browser()
+        await browser.sign_in(**entra("for-web"))
         assert "Confirmed" in words(await browser.sign_in(CONFIRM, **entra("for-web")))
         levels = it.here.cluster[A].journal.levels
         levels.current = replace(levels.current, active=3)
@@ -278,7 +280,8 @@ async def test_a_new_sign_in_confirms_a_session_if_the_issuer_never_says_when_a_
 
         assert "reused an earlier sign-in" in words(await browser.sign_in(CONFIRM, auth_time=1))
         assert "add auth_time" in words(await browser.sign_in(CONFIRM, auth_time=None))  # as if max_age had been removed
-        assert "Anyone" not in (said := words(await browser.sign_in(CONFIRM)))
+        said = words(await browser.sign_in(CONFIRM))
+        assert "Anyone" not in said
         assert "Confirmed" in said
 
 

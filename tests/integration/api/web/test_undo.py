@@ -15,7 +15,8 @@ async def test_a_writer_restores_a_branch_and_a_reader_cannot(tmp_path):
         await here.commit("acme/web", {"a": "3"}, branch="a&b", onto=first)
         assert "Restore" not in await reader.reads("/acme/web/pushes")
         (link,) = re.findall(r'href="([^"]*/restore[^"]*)"', (await writer.get("/acme/web/pushes")).body.decode())
-        page = (await writer.get(link := unescape(link))).body.decode()
+        link = unescape(link)
+        page = (await writer.get(link)).body.decode()
         form = {name: unescape(value) for name, value in re.findall(r'name="(ref|to|expected)" value="([^"]*)"', page)}
 
         assert (await reader.post("/acme/web/restore", form)).status == 403

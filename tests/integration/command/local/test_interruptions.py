@@ -115,7 +115,8 @@ def test_adding_a_node_reuses_the_folder_of_an_interrupted_attempt(home, monkeyp
         for_prometheus(home, init(home, nodes=1))
 
     def run(_=None):
-        if len((cluster := home.load()).nodes) == 1:
+        cluster = home.load()
+        if len(cluster.nodes) == 1:
             grow.prepare(home, cluster, grow.new_nodes(home, cluster, 2), "")
 
     monkeypatch.setattr(nodes, "survey", lambda _: {"nodes": []})

@@ -44,7 +44,8 @@ async def staged(objects: DiskObjects, pack: PackRef, content: bytes, index: byt
 
 
 async def offered(objects: DiskObjects, folder: Path, *things: Thing) -> PackRef:
-    pack, index = indexed(folder, content := pack_of(*things))
+    content = pack_of(*things)
+    pack, index = indexed(folder, content)
     return await staged(objects, pack, content, index)
 
 
@@ -105,7 +106,8 @@ async def test_damaged_packs_are_neither_repacked_nor_trusted(objects: DiskObjec
 
 async def test_a_merged_pack_is_also_verified_when_it_is_in_memory(objects: DiskObjects, tmp_path: Path) -> None:
     register, things = await with_pushes(objects, 2)
-    pack, index = indexed(tmp_path, content := pack_of(*things))
+    content = pack_of(*things)
+    pack, index = indexed(tmp_path, content)
     await objects.stage_inline([(pack, InlinePack(pack.sha256, content, index))])
     await objects.repacker.check(REPOSITORY, pack, register.needs(0).packs)
     with pytest.raises(PackRefused, match="different index"):

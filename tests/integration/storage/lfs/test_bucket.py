@@ -56,7 +56,8 @@ async def test_an_upload_is_refused_if_the_bucket_did_not_store_it(
     if fault == "slow":
         monkeypatch.setattr(s3, "SILENCE_S", 0.5)
         server.slow_s = 60.0
-    await (bucket := cluster[A].runtime.adapters.bucket).close()
+    bucket = cluster[A].runtime.adapters.bucket
+    await bucket.close()
     bucket._session = None
     server.fault = fault
     with pytest.raises(BucketFailed):

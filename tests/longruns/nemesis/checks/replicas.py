@@ -102,7 +102,8 @@ async def look(cluster: FaultyCluster, repositories: Iterable[str]) -> FinalChec
         seen.folders[name] = f"{where['id']}.git"
         replicas = {number: await _replica(cluster, number, name) for number in map(number_of, where["voters"])}
         seen.replicas[name] = {number: each for number, each in replicas.items() if each is not None}
-        if missing := [number for number, each in replicas.items() if each is None]:
+        missing = [number for number, each in replicas.items() if each is None]
+        if missing:
             seen.unequal.append(f"{name} is not served by {missing}")
         states = {
             (each.version, each.digest, each.head, tuple(sorted(each.refs.items()))) for each in seen.replicas[name].values()
@@ -163,7 +164,8 @@ def _certified(
     for change, data in zip(replica.changes, replica.certificates, strict=True):
         deciders = voters
         if handover := replica.handovers.get(change.version):
-            if objection := handover.objection(voters):
+            objection = handover.objection(voters)
+            if objection:
                 seen.corrupt.append(f"handover of {name} version {change.version} on node-{number}: {objection}")
             voters = handover.new
         if data is None:

@@ -189,7 +189,8 @@ class LoadRun:
         for node in NODES:
             copy = self.cluster.clone(node, self.name, self.cluster.folder / f"last-{node}", "--mirror")
             copy.git("fsck", "--strict")
-            if lost := acknowledged - set(copy.git("rev-list", "--all").out.split()):
+            lost = acknowledged - set(copy.git("rev-list", "--all").out.split())
+            if lost:
                 self.violations.append(f"node-{node} lacks {len(lost)} acknowledged commits")
             if "refs/heads/again" not in copy.refs():
                 self.violations.append(f"node-{node} lacks the branch that was pushed again")

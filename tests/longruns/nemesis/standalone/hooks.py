@@ -187,7 +187,8 @@ class Run:
     def _ask(self, method: str, path: str, body: dict[str, Any] | None = None) -> Any:
         for _ in range(50):
             with suppress(NodeSilent):
-                if (answer := request(self._cluster.node(1).url, method, path, body=body)).status in (200, 201):
+                answer = request(self._cluster.node(1).url, method, path, body=body)
+                if answer.status in (200, 201):
                     return answer.body
                 assert answer.status in (202, 503), answer
             time.sleep(0.2)

@@ -80,7 +80,8 @@ class Run:
             wipes = (self.counts["kills"] + 1) % 3 == 0
             if wipes:
                 self.settle()
-            self.cluster.kill(node := rng.choice(NODES))
+            node = rng.choice(NODES)
+            self.cluster.kill(node)
             self.counts["kills"] += 1
             if wipes:
                 with self._disks:
@@ -120,7 +121,8 @@ def main() -> int:
     parser.add_argument("--bucket", action="store_true", help="keep the files in a bucket with faults")
     options = parser.parse_args()
     with ExitStack() as stack:
-        if server := stack.enter_context(bucket()) if options.bucket else None:
+        server = stack.enter_context(bucket()) if options.bucket else None
+        if server:
             os.environ.update({f"GITQUORUM_{name.upper()}": value for name, value in server.settings.items()})
         cluster = stack.enter_context(lab())
         clients = stack.enter_context(ThreadPoolExecutor(CLIENTS + 2))

@@ -55,7 +55,8 @@ def demote_each_other(s):
 def create_a_token_while_leaving(s):
     account = s.pick(each for each in s.model.living("user") if not s.model[each].disabled)
     repository = s.name(s.repository())
-    perform(s, commands.grant(repository, name := s.model.name_of(account), "admin")._replace(by=OPERATOR))
+    name = s.model.name_of(account)
+    perform(s, commands.grant(repository, name, "admin")._replace(by=OPERATOR))
     creating = commands.create_token(repository, f"token-{next(s.numbers)}", "write")._replace(by=_token_of(s, account))
     perform(s, depart("user", "disable", name, revoke=True), creating)
     perform(s, commands.enable(name)._replace(by=OPERATOR))
@@ -63,7 +64,8 @@ def create_a_token_while_leaving(s):
 
 def _token_of(s, account):
     """Returns a token with which the account can manage settings."""
-    if not (names := [name for name, token in s.model.tokens.items() if token[:2] == (account, "all")]):
+    names = [name for name, token in s.model.tokens.items() if token[:2] == (account, "all")]
+    if not names:
         names = [f"token-{next(s.numbers)}"]
         perform(s, commands.create_token(s.model.name_of(account), names[0], "all")._replace(by=OPERATOR))
     return Credential("token", names[0])

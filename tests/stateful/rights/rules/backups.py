@@ -46,7 +46,8 @@ def restore_one(s):
 @rule(2)
 def restore_after_a_rename(s):
     """Without ``--only``, only the deleted repository returns. Its old URL works again."""
-    old = s.model.name_of(repository := s.writable_repository())
+    repository = s.writable_repository()
+    old = s.model.name_of(repository)
     back_up(s)
     perform(s, owners.rename_owner(s, s.model[repository].owner))
     _delete(s, repository)

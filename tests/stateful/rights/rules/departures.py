@@ -49,7 +49,8 @@ def hand_over_a_rule(s):
 def _leave_as_previewed(s, *people):
     for _ in range(3):  # a former name is refused
         departure = leave(s, *people)
-        if shown := preview(s, departure, *departure.words, "--dry-run"):
+        shown = preview(s, departure, *departure.words, "--dry-run")
+        if shown:
             break
     else:
         raise NoEffect

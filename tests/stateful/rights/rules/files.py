@@ -33,6 +33,7 @@ def export_edit_and_import(s):
             each.effect(e)
 
     importing = Edit(("access", "import", str(file), "--yes"), effect, OPERATOR)
-    if (shown := preview(s, importing, *importing.words[:-1])) is None:
+    shown = preview(s, importing, *importing.words[:-1])
+    if shown is None:
         raise NoEffect
     perform(s, importing._replace(changes=shown.get("changes", [])))

@@ -24,7 +24,8 @@ def ask_by_a_former_name(s):
     model = s.model
     renamed = [each for each in (*model.living(), *model.having()) if len(model.names_of(each)) > 1]
     if not renamed:
-        perform(s, owners.rename_owner(s, number := s.owner()))
+        number = s.owner()
+        perform(s, owners.rename_owner(s, number))
     number = s.pick(renamed or [number])
     present = s.model.name_of(number)
     former = s.pick(name for name in s.model.names_of(number) if name != present)
@@ -65,7 +66,8 @@ def investigate_a_leak(s):
     _audit(s, "--account", account, [ref for by, _, ref in s.pushes if by == account])
     changes = _audit(s, "--repo", repository, [ref for _, to, ref in s.pushes if to == repository])
     require(any(each["what"] == middle and made in each["change"] for each in changes), f"the audit omits the token {made}")
-    require(not (omitted := logged - _logged(s, s.name(account))), f"the access log now omits {sorted(omitted)}")
+    omitted = logged - _logged(s, s.name(account))
+    require(not omitted, f"the access log now omits {sorted(omitted)}")
     revoking = s.cluster.must("token", "revoke", leaked.name, "--user", s.model.name_of(account), "--json")
     del s.model.tokens[leaked.name]
     require(made in (each.get("token") for each in revoking.json["left"]), f"token revoke omits that {made} is left")
@@ -78,7 +80,8 @@ def _rename(s, repository):
 
 
 def _audit(s, option, number, pushed):
-    changes = s.cluster.must("audit", option, name := s.name(number), "--json").json["changes"]
+    name = s.name(number)
+    changes = s.cluster.must("audit", option, name, "--json").json["changes"]
     omitted = Counter(pushed) - Counter(each["what"] for each in changes)
     require(not omitted, f"audit {option} {name} omits pushes to {sorted(omitted)}")
     return changes

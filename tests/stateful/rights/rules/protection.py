@@ -164,7 +164,8 @@ def _configure(s, command):
 
 
 def _owner_of(s, repository):
-    return owner if s.model.exists(owner := s.model[repository].owner) else repository
+    owner = s.model[repository].owner
+    return owner if s.model.exists(owner) else repository
 
 
 def _names(s):

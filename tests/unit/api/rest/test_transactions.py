@@ -26,7 +26,8 @@ async def furnish(cluster: InProcessCluster) -> dict[str, TxnId]:
     rights = await service.edits.edit(OPERATOR, {"alice": user("alice"), "eve": user("eve")})
     private = await service.names.create(NAME, by=OPERATOR, head=None, key=None)
     await service.names.create(OWN, by=OPERATOR, head=None, key=None)
-    earlier = await service.names.create(again := RepositoryName.parse("eve/again"), by=OPERATOR, head=None, key=None)
+    again = RepositoryName.parse("eve/again")
+    earlier = await service.names.create(again, by=OPERATOR, head=None, key=None)
     await service.names.delete(again, by=OPERATOR, key=None)
     await cluster.settle(1)
     return {"rights": rights.txn, "private": private.txn, "before a deletion": earlier.txn}

@@ -43,7 +43,8 @@ async def live(recorded):
 
 @pytest.fixture(scope="module")
 def recorded():
-    live(made := Recorded())
+    made = Recorded()
+    live(made)
     return made
 
 

@@ -123,7 +123,8 @@ def test_an_invalid_request_to_cut_the_link_is_explained(home, selection, words,
 
 
 def test_a_cluster_without_regions_has_no_link(tmp_path):
-    init(home := Home(tmp_path / "plain"))
+    home = Home(tmp_path / "plain")
+    init(home)
     assert link.status(home, home.load()) is None
     with pytest.raises(CommandError, match="has no link"):
         link.show(home, Recorder())

@@ -91,7 +91,8 @@ def test_a_name_that_leads_to_another_machine_is_a_problem() -> None:
 
 def test_a_port_that_a_service_holds_is_freed_through_systemd(monkeypatch) -> None:
     monkeypatch.setattr(Path, "read_text", lambda *_, **__: "0::/system.slice/nginx.service\n")
-    with socket.create_server(("127.0.0.1", port := base_port(1))):
+    port = base_port(1)
+    with socket.create_server(("127.0.0.1", port)):
         for main, fix in ((os.getpid(), "systemctl disable --now nginx.service"), (0, f"kill {os.getpid()}")):
             monkeypatch.setattr(service, "ask", lambda *_, main=main: str(main))
             assert checks._port("127.0.0.1", port).fix.endswith(fix)
@@ -158,7 +159,8 @@ def test_a_rerun_finishes_a_run_that_was_killed_at_any_step(machine) -> None:
 
     try:
         for _ in killed_at_each_step(lambda _: found(machines[-1]), prepare=prepare, steps_min=20):
-            assert (again := found(machines[-1])).code == Exit.OK, again.err
+            again = found(machines[-1])
+            assert again.code == Exit.OK, again.err
             assert Config.from_file(machines[-1].folder / "node.toml").private_key.is_file()
             assert machines[-1].unit.read_text().endswith("WantedBy=multi-user.target\n")
     finally:
@@ -220,7 +222,8 @@ def test_a_certificate_is_copied_for_the_node_if_it_covers_its_name(machine, tmp
     assert "lock out the clients" in machine.run("install-certificate", "--dry-run", **own).out
     assert machine.run("install-certificate", **own).code == Exit.OK
     assert (machine.folder / "cert.pem").read_bytes() == (tmp_path / "fullchain.pem").read_bytes()
-    assert ((key := (machine.folder / "tls.pem").stat()).st_uid, key.st_mode & 0o777) == (UID, 0o600)
+    key = (machine.folder / "tls.pem").stat()
+    assert (key.st_uid, key.st_mode & 0o777) == (UID, 0o600)
 
 
 @pytest.mark.skipif(not IS_ROOT, reason="only root has rights to give up")
@@ -239,7 +242,8 @@ def test_doctor_names_a_file_that_only_root_can_read_and_its_command_fixes_that(
 def test_a_node_that_keeps_exiting_ends_the_wait(machine, monkeypatch) -> None:
     monkeypatch.setattr(setup, "wait_for_node", waiting.wait_for_node)
     monkeypatch.setattr(service, "restarts", iter(range(0, 100, 2)).__next__)
-    assert "exits after each start" in (said := found(machine).err)
+    said = found(machine).err
+    assert "exits after each start" in said
     assert "journalctl" in said
 
 
@@ -284,7 +288,8 @@ def test_commands_use_the_machines_node_only_if_nothing_else_is_chosen(machine, 
     assert (code(), code("-C", str(machine.folder))) == (Exit.OK, Exit.OK)
     assert code("-C", "elsewhere") == code(GITQUORUM_HOME="elsewhere") == Exit.NOT_FOUND
 
-    (logins := machine.home / ".config/gitquorum/logins.json").parent.mkdir(parents=True)
+    logins = machine.home / ".config/gitquorum/logins.json"
+    logins.parent.mkdir(parents=True)
     for url, expected in (("https://127.0.0.9", Exit.NOT_FOUND), (machine.url, Exit.OK)):
         logins.write_text(f'[{{"urls": ["{url}"]}}]')
         assert (code(), machine.run("node", "reset", "node-1").code) == (Exit.NOT_FOUND, expected)

@@ -57,7 +57,8 @@ async def test_the_stored_voters_and_label_match_the_register(journal):
     labeled = Change(REPO, created.position, ChangeKind.LABEL, (replace(request("label"), label=Label(7)),))
     deleted = delete(labeled, "delete")
     register = Register(REPO, MEMBERS)
-    for change in (early, created, labeled, deleted, last := handover(deleted.position, WITH_ME, WITHOUT_ME)):
+    last = handover(deleted.position, WITH_ME, WITHOUT_ME)
+    for change in (early, created, labeled, deleted, last):
         register = register.applied(await write(journal, change))
         assert (await journal.load(REPO, MEMBERS)).register.value == register.value
     await journal.depart(REPO, Moved(last.position, WITHOUT_ME))
@@ -71,7 +72,8 @@ async def test_the_stored_object_format_matches_the_register(journal):
     ref = replace(ref, name=f"pack-{'1' * 64}")
     register = Register(REPO, MEMBERS).applied(await write(journal, created := replace(create(), voters=MEMBERS)))
     pushed = update(created, "push", packs=(ref,))
-    deleted = delete(moved := handover(pushed.position, MEMBERS, WITH_ME), "delete")
+    moved = handover(pushed.position, MEMBERS, WITH_ME)
+    deleted = delete(moved, "delete")
     for change in (pushed, moved, deleted, replace(create("again", deleted.position), voters=WITH_ME)):
         register = register.applied(await write(journal, change, packs=[inline] if change.packs else []))
         assert (await journal.load(REPO, MEMBERS)).register.value == register.value
@@ -83,7 +85,8 @@ async def test_only_a_promise_and_the_new_voter_set_remain_after_a_departure(jou
     pushed = await write(journal, update(await write(journal, create()), "push", point(), packs=(ref,)), packs=[inline])
     last = await write(journal, handover((await write(journal, upload(pushed, "upload", 1))).position, MEMBERS, WITH_ME))
     assert not await journal.depart(REPO, Moved(pushed.position, MEMBERS)), "it knows a later set"
-    assert await journal.depart(REPO, moved := Moved(last.position, WITHOUT_ME))
+    moved = Moved(last.position, WITHOUT_ME)
+    assert await journal.depart(REPO, moved)
 
     loaded = await journal.load(REPO, MEMBERS)
     assert (loaded.departure, loaded.register) == (moved, Register(REPO, WITHOUT_ME))

@@ -181,7 +181,8 @@ async def node_at_level_2(folder, seed=0):
     await node.start()
     try:
         await node.journal.levels.raise_to(Levels(3, 2, 2, 2))
-        await node.journal.write(commit(first := create(repository=KEY)), at_ms=1)
+        first = create(repository=KEY)
+        await node.journal.write(commit(first), at_ms=1)
         node.register = node.model = node.model.applied(first)
         await node.write(TAGS)
         yield node

@@ -48,7 +48,8 @@ async def read(files: DiskFiles, offset: int = 0) -> bytes:
 
 
 def damage(folder: Path, content: bytes) -> None:
-    (path := next(folder.glob(".lfs/??/*"))).chmod(0o644)
+    path = next(folder.glob(".lfs/??/*"))
+    path.chmod(0o644)
     path.write_bytes(content)
 
 
