@@ -186,7 +186,8 @@ def test_form_responses_are_accessible(tabs: tuple[Page, Page], scene: Scene) ->
     visit(page, scene, VISITS["a group"])
     with page.expect_navigation():
         page.get_by_role("button", name="Remove the group").press("Enter")
-    assert ("acme/shop" in page.inner_text("main"), page.locator("[autofocus]").count()) == (True, 0)
+    assert "acme/shop" in page.inner_text("main")
+    assert page.locator("[autofocus]").count() == 0
     examine(page)
 
 

@@ -64,7 +64,8 @@ class Publisher:
         if tag:
             content = random.randbytes(2000)
             asset = self._request(tag, "POST", f"/releases/{self.releases[tag]['id']}/assets?name={word}", content)
-            assert (asset["name"], asset["digest"]) == (word, metadata.digest(content)), asset
+            assert asset["name"] == word, asset
+            assert asset["digest"] == metadata.digest(content), asset
             del asset["browser_download_url"]  # it changes when a draft is published
             self.assets[tag][asset["id"]] = asset
         return tag

@@ -110,8 +110,10 @@ def test_a_push_in_progress_completes_despite_sigterm(containers: Containers, wo
     stopping.join(STOP_TIMEOUT_S + 5)
     seconds = time.monotonic() - began
 
-    assert (answer.status, report.refs) == (200, {MAIN: "ok"})
-    assert (exit_code(node), seconds < DRAIN_S) == (0, True)
+    assert answer.status == 200
+    assert report.refs == {MAIN: "ok"}
+    assert exit_code(node) == 0
+    assert seconds < DRAIN_S
     assert containers.refs(3, name)[MAIN] == tip
 
 

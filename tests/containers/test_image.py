@@ -23,7 +23,8 @@ def test_the_image_declares_its_user_signal_health_check_volume_and_ports(image:
     assert config["User"] == "10001:0"
     assert config["StopSignal"] == "SIGTERM"
     assert config["Healthcheck"]["Test"] == ["CMD", "gitquorum-healthcheck"]
-    assert (list(config["Volumes"]), list(config["ExposedPorts"])) == (["/data"], ["3001/tcp", "3021/tcp"])
+    assert list(config["Volumes"]) == ["/data"]
+    assert list(config["ExposedPorts"]) == ["3001/tcp", "3021/tcp"]
     assert docker("run", "--rm", "--network", "none", image, "--version").out.startswith("gitquorum ")
 
 

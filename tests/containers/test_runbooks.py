@@ -86,7 +86,8 @@ def test_a_cluster_continues_after_two_of_three_machines_are_lost(operator: Oper
     for name in ("git2", "git3"):
         operator.hosts[name].reinstall()
     refused = operator.hosts["git1"].run("gitquorum node replace node-2 node-3", ok=False)
-    assert (refused.code, f"MAY BE LOST: {REPOSITORY}: any push after version" in refused.err) == (2, True)
+    assert refused.code == 2
+    assert f"MAY BE LOST: {REPOSITORY}: any push after version" in refused.err
     operator.section("recovery", "Most machines are gone, with their keys")
     operator.assert_healthy()
 

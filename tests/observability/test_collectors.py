@@ -65,11 +65,14 @@ def test_a_real_collector_understands_the_traces_of_pushes(tmp_path: Path) -> No
             first, second, third = map(trace, (linked, degraded, doubtful))
             assert "traces not taken" not in cluster.log(1)
     root = first["update"]
-    assert (attributes(root)["gitquorum.transaction"], attributes(root)["gitquorum.version"]) == (linked, 2)
+    assert attributes(root)["gitquorum.transaction"] == linked
+    assert attributes(root)["gitquorum.version"] == 2
     assert [link.trace_id.hex() for link in root.links] == [CLIENTS_TRACE]
     assert 0 < root.start_time_unix_nano < root.end_time_unix_nano
-    assert (first["prepare"].parent_span_id, first["vote of node-1"].parent_span_id) == (root.span_id, first["prepare"].span_id)
-    assert (second["update"].status.code, second["vote of node-3"].status.code) == (0, 2)
+    assert first["prepare"].parent_span_id == root.span_id
+    assert first["vote of node-1"].parent_span_id == first["prepare"].span_id
+    assert second["update"].status.code == 0
+    assert second["vote of node-3"].status.code == 2
     assert third["update"].status.code == 2
     assert "quorum not reach" in third["update"].status.message
 
@@ -95,7 +98,9 @@ def test_opensearch_indexes_every_log_line_without_a_mapping(tmp_path: Path) -> 
         wait(has_all, 120, f"{len(lines)} lines are indexed", 1)
         types = {name: field.get("type") for name, field in ask("_mapping")["gitquorum"]["mappings"]["properties"].items()}
         found = ask(f"_count?q=transaction.keyword:%22{doubtful}%22")["count"]
-    assert (types["timestamp"], types["event"], types["status"]) == ("date", "text", "long")
+    assert types["timestamp"] == "date"
+    assert types["event"] == "text"
+    assert types["status"] == "long"
     assert found == sum(json.loads(line).get("transaction") == doubtful for line in lines) > 0
 
 

@@ -116,7 +116,8 @@ class BundledCluster:
         ]
         environment = git_environment(PATH=f"{Path(GIT).parent}:{os.environ['PATH']}")
         done = subprocess.run(command, env=environment, capture_output=True, text=True, timeout=300, check=False)
-        assert (done.returncode, done.stderr) == (0, "")
+        assert done.returncode == 0
+        assert done.stderr == ""
         return Work(into)
 
     def log(self, name):
@@ -183,7 +184,8 @@ def test_private_bundle_requires_access_and_is_not_cached(site, tmp_path):
     file = site.bundle("closed", "ada")
     assert site.get("closed", file, "ada").headers["cache-control"] == "private, no-store"
     clone = site.clone("closed", tmp_path / "clone", "ada")
-    assert (clone.tip("main"), "refs/bundles/" in clone.git("for-each-ref").out) == (work.tip(), True)
+    assert clone.tip("main") == work.tip()
+    assert "refs/bundles/" in clone.git("for-each-ref").out
     for url in ("", *(node.url for node in site.cluster.nodes)):
         assert [site.get("closed", file, who, url).status for who in ("", "bob")] == [401, 404]
     site.create("other", public=True)
@@ -202,12 +204,15 @@ def test_every_node_serves_an_identical_bundle(site):
     for url in (node.url for node in site.cluster.nodes):
         assert site.listed("same", url=url) == file
         answer = site.get("same", file, url=url)
-        assert (answer.data, answer.headers["etag"]) == (whole, etag)
+        assert answer.data == whole
+        assert answer.headers["etag"] == etag
         assert answer.headers["cache-control"] == "public, max-age=300, must-revalidate"
         head = site.get("same", file, url=url, method="HEAD")
-        assert (head.status, head.headers["content-length"]) == (200, str(len(whole)))
+        assert head.status == 200
+        assert head.headers["content-length"] == str(len(whole))
         part = site.get("same", file, url=url, range="bytes=300000-600000", if_range=etag)
-        assert (part.status, part.data) == (206, whole[300_000:600_001])
+        assert part.status == 206
+        assert part.data == whole[300_000:600_001]
         assert site.get("same", file, url=url, range="bytes=5-", if_range='"other"').data == whole
         assert site.get("same", file, url=url, range=f"bytes={len(whole)}-").status == 416
         assert site.get("same", file, url=url, if_none_match=etag).status == 304

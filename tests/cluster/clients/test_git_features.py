@@ -272,7 +272,8 @@ def test_compressed_requests_are_accepted_for_fetch_and_push(cluster: Cluster, p
         assert copy.tip("FETCH_HEAD") == oid
     new = work.commit("compressed")
     report = push(cluster.url(2), pushed, [(ZERO, new, "refs/heads/gzip")], work.pack(new, oid), compressed=True)
-    assert (report.unpack, report.refs) == ("ok", {"refs/heads/gzip": "ok"})
+    assert report.unpack == "ok"
+    assert report.refs == {"refs/heads/gzip": "ok"}
     assert same_everywhere(cluster, pushed)["refs/heads/gzip"] == new
 
 

@@ -94,7 +94,9 @@ def test_pygithub_uses_every_endpoint(ssh, unused, tmp_path):
         assert hub.get_user().login == "cat"
         hub.get_user().create_repo("web", description="The shop", auto_init=True)
         repo = hub.get_repo("cat/web")
-        assert (repo.description, repo.private, repo.permissions.admin) == ("The shop", True, True)
+        assert repo.description == "The shop"
+        assert repo.private is True
+        assert repo.permissions.admin is True
         assert repo.get_readme().decoded_content == b"# web\n"
         start = repo.get_git_commit(repo.get_branch("main").commit.sha)
         repo.create_git_ref("refs/heads/bot/1", start.sha)
@@ -127,7 +129,9 @@ def test_pygithub_uses_every_endpoint(ssh, unused, tmp_path):
         assert [(each.status, each.previous_filename) for each in repo.get_commit("v1").files] == [("renamed", "README.md")]
 
         compared = repo.compare("bot/1", "main")
-        assert (compared.status, compared.ahead_by, compared.behind_by) == ("diverged", 4, 1)
+        assert compared.status == "diverged"
+        assert compared.ahead_by == 4
+        assert compared.behind_by == 1
         assert [each.commit.message for each in compared.commits] == ["Add", "Change", "Add", "Delete"]
         assert [each.patch for each in compared.files] == ["@@ -0,0 +1 @@\n+two"]
         merged = repo.merge("main", "bot/1")
@@ -140,7 +144,8 @@ def test_pygithub_uses_every_endpoint(ssh, unused, tmp_path):
         clone.git("fsck", "--strict")
         assert clone.git("rev-list", "main").out.split() == [each.sha for each in repo.get_commits()]
         assert clone.git("ls-files", "-z").out == "docs/README.md\0docs/ü b.txt\0"
-        assert (clone.tip("v1"), clone.git("log", "-1", "--format=%aI", "v1").out) == (tag.sha, "2024-05-06T07:08:09+02:00\n")
+        assert clone.tip("v1") == tag.sha
+        assert clone.git("log", "-1", "--format=%aI", "v1").out == "2024-05-06T07:08:09+02:00\n"
 
         def fetch(url):
             return io.BytesIO(requests.get(url, headers={"Authorization": f"token {token}"}, timeout=30).content)
@@ -160,7 +165,8 @@ def test_pygithub_uses_every_endpoint(ssh, unused, tmp_path):
         group = hub.get_organization("cats")
         assert not group.create_repo("open", private=False).private
         fork = group.create_fork(repo)
-        assert (fork.fork, fork.get_branch("main").commit.sha) == (True, merged.sha)
+        assert fork.fork is True
+        assert fork.get_branch("main").commit.sha == merged.sha
         assert [each.name for each in group.get_repos()] == ["open", "web"]
         assert [each.name for each in hub.get_user("cat").get_repos()] == ["web"]
         assert {"cat/web", "cats/open", "cats/web"} <= {each.full_name for each in hub.get_user().get_repos()}

@@ -85,7 +85,8 @@ def test_a_webhook_can_be_added_used_and_removed(people: People, tmp_path: Path)
     add = f"hook add ci {people.target}/s3cr3t --repos"
     people.types("bob", "repo create bob/web")
     refused = people.types("bob", f"hook add ci {cluster.url(1)}/ --repos bob/*", ok=False)
-    assert (refused.code, "is not in hook_targets" in refused.err) == (Exit.USAGE, True)
+    assert refused.code == Exit.USAGE
+    assert "is not in hook_targets" in refused.err
     assert "needs admin on bob" in people.types("eve", f"{add} bob/*", ok=False).err
     (secret,) = re.findall(r"(whsec_\S+) +\(shown once\)", people.types("bob", f"{add} Bob/*").out)
 
@@ -98,7 +99,8 @@ def test_a_webhook_can_be_added_used_and_removed(people: People, tmp_path: Path)
     row = r"ci +http\S+ +bob/\* +bob +1 waiting for \d+ s: the connection to"
     wait(lambda: re.search(row, people.types("bob", "hook list").out), 60, "node-2 lists the reason too")
     tested = people.types("bob", "hook test ci --json", ok=False)
-    assert (tested.code, tested.json()["status"]) == (Exit.FAILED, None)
+    assert tested.code == Exit.FAILED
+    assert tested.json()["status"] is None
 
     with people.receiver(secret) as printed:
         wait(lambda: printed.read_text() == "build bob/web refs/heads/main\n", 60, "the event arrives")

@@ -227,7 +227,8 @@ def test_harmless_flaws_in_old_histories_are_accepted_and_can_be_cloned(rabbitmq
         "zeroPaddedFilemode": commit(padded),
     }[sin]
     report = push(rabbitmq.url(1), name, [(ZERO, tip.oid, MAIN)], pack_of(file, root, padded, tip))
-    assert (report.unpack, report.refs) == ("ok", {MAIN: "ok"})
+    assert report.unpack == "ok"
+    assert report.refs == {MAIN: "ok"}
     rabbitmq.agree(name)
     for node in NODES:
         copy = rabbitmq.clone(node, name, tmp_path / f"copy-{node}", "--bare")
@@ -627,7 +628,8 @@ def test_a_bad_name_returns_422_and_changes_nothing(rabbitmq: Cluster, bad: str)
 @pytest.mark.parametrize("method", ["GET", "DELETE"])
 def test_a_bad_name_in_a_path_returns_422(rabbitmq: Cluster, method: str, path: str) -> None:
     answer = call(rabbitmq.url(2), method, path)
-    assert (answer.status, answer.json["type"]) == (422, "/problems/bad-name"), answer
+    assert answer.status == 422, answer
+    assert answer.json["type"] == "/problems/bad-name", answer
 
 
 @pytest.mark.parametrize("bad", ["a/b.git.git", "../x.git", "a/x.lock.git", "a/...git", "%2e%2e/x.git"])
@@ -635,4 +637,5 @@ def test_a_bad_name_in_a_path_returns_422(rabbitmq: Cluster, method: str, path: 
 def test_a_bad_name_returns_422_to_git_clients(rabbitmq: Cluster, bad: str, service: str) -> None:
     listed = call(rabbitmq.url(3), "GET", f"/{bad}/info/refs?service={service}")
     posted = call(rabbitmq.url(3), "POST", f"/{bad}/{service}", b"0000", {"Content-Type": f"application/x-{service}-request"})
-    assert (listed.status, posted.status) == (422, 422), (listed, posted)
+    assert listed.status == 422, (listed, posted)
+    assert posted.status == 422, (listed, posted)

@@ -88,7 +88,8 @@ def test_verify_repairs_a_corrupt_copy_and_reports_an_unrecoverable_file(direct:
     for copy in copies:
         copy.unlink()
     lost = direct.cli("verify", name, "--json", ok=False)
-    assert (lost.code, "git lfs push --all" in lost.out) == (1, True)
+    assert lost.code == 1
+    assert "git lfs push --all" in lost.out
     metrics = f"{direct.metrics_url(1)}/metrics"
     wait(lambda: b"_lfs_missing 1.0" in urlopen(metrics, timeout=PATIENCE_S).read(), PATIENCE_S, "node-1 says so")
     wait(lambda: work.git("lfs", "push", "--all", direct.url(1, name)) and copies[0].exists(), PATIENCE_S, "it is taken")
@@ -156,7 +157,9 @@ def test_import_and_restore_include_the_large_files(direct: Cluster, work: Work,
     next(tmp_path.glob(f"backups/files/*/{file_of(logo).sha256}.lfs")).unlink()
     assert f".lfs is missing: it affects {old}" in direct.cli("backup", "verify", str(tmp_path / "backups"), ok=False).out
     lacking = direct.cli("restore", str(tmp_path / "backups"), "--only", old, "--trust-names", ok=False)
-    assert (lacking.code, "1 large file" in lacking.err, direct.ls_remote(1, old)["refs/heads/main"]) == (1, True, work.tip())
+    assert lacking.code == 1
+    assert "1 large file" in lacking.err
+    assert direct.ls_remote(1, old)["refs/heads/main"] == work.tip()
 
 
 def test_a_fork_survives_the_deletion_of_its_parent(direct: Cluster, work: Work, tmp_path: Path) -> None:

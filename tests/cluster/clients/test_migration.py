@@ -199,7 +199,8 @@ def test_an_organization_is_migrated_from_gitea_and_later_updated(tmp_path: Path
         records = request(cluster.url(1), "GET", "/access?limit=1000", headers={"Authorization": f"Bearer {token}"}).body
         for name, work in works.items():
             record = records["records"][name]
-            assert (record["about"], record.get("archived", False)) == (f"About {name}", name in archived)
+            assert record["about"] == f"About {name}"
+            assert record.get("archived", False) == (name in archived)
             assert git("ls-remote", cluster.url(2, name), cwd=tmp_path, ok=False).code == (128 if name in private else 0)
             url, clone = with_token(cluster.url(2, name), token), Work(tmp_path / f"{work.path.name}-clone")
             there = {ref: oid for ref, oid in work.refs().items() if not ref.startswith("refs/remotes/")}

@@ -24,7 +24,8 @@ def test_unusual_names_and_refs_survive_gc_fork_mirror_import_and_restore(ssh, w
     work.git("push", ssh.url(1, name.upper()), *(f"{oid}:{ref}" for ref, oid in refs.items()))
     assert (cloned(ssh.url(2, name.lower()), tmp_path / "clone").path / "logo.psd").read_bytes() == logo
     shown = ssh.get(3, f"/repos/{name.upper()}").body
-    assert (shown["repo_id"], shown["size"] > 0) == (name, True)
+    assert shown["repo_id"] == name
+    assert shown["size"] > 0
 
     ssh.cli("repo", "sweep", name.lower(), "--now", "--yes")
     assert ssh.post(2, "/repos", {"repo_id": "ada/_fork", "from": name.lower()}).ok

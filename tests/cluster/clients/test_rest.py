@@ -72,7 +72,9 @@ def test_a_repository_can_be_created_only_once_across_all_nodes(rabbitmq: Cluste
         again = create(rabbitmq, node, name)
         assert problem(again, 409, "repository-exists")["repo_id"] == name
         shown = get(rabbitmq, node, f"/repos/{name}").json
-        assert (shown["exists"], shown["version"], shown["head"]) == (True, 1, "refs/heads/main")
+        assert shown["exists"] is True
+        assert shown["version"] == 1
+        assert shown["head"] == "refs/heads/main"
         assert shown["path"] == str(rabbitmq.bare(node, name))
         assert rabbitmq.bare(node, name).is_dir()
     assert rabbitmq.agree(name) == 1
@@ -86,14 +88,16 @@ def test_a_recreated_repository_continues_its_earlier_history(rabbitmq: Cluster,
     work.git("push", "--quiet", rabbitmq.url(2, name), "HEAD:main")
     deleted = call(rabbitmq.url(3), "DELETE", f"/repos/{name}")
     assert deleted.status == 200
-    assert (deleted.json["deleted"], deleted.json["version"]) == (True, 4)
+    assert deleted.json["deleted"] is True
+    assert deleted.json["version"] == 4
     for node in NODES:
         problem(get(rabbitmq, node, f"/repos/{name}"), 404, "repository-absent")
         wait(lambda node=node: not rabbitmq.bare(node, name).exists(), 60, "its files are gone")  # type: ignore[misc]
     problem(call(rabbitmq.url(1), "DELETE", f"/repos/{name}"), 404, "repository-absent")
     assert "not found" in work.git("push", rabbitmq.url(1, name), "HEAD:main", ok=False).err
     again = create(rabbitmq, 1, name)
-    assert (again.status, again.json["version"]) == (201, 5)
+    assert again.status == 201
+    assert again.json["version"] == 5
     assert rabbitmq.agree(name) == 5
     kinds = [change["kind"] for change in rabbitmq.history(2, name)]
     assert kinds == ["create", "update", "label", "delete", "create"]
@@ -175,7 +179,8 @@ def test_refs_are_paged_in_order_with_their_peeled_targets(rabbitmq: Cluster, wo
     path: str | None = f"/repos/{name}/refs?limit=2"
     while path is not None:
         page = get(rabbitmq, 1 + len(shown) % 3, path)
-        assert (page.json["version"], page.headers["x-gitquorum-version"]) == (2, "2")
+        assert page.json["version"] == 2
+        assert page.headers["x-gitquorum-version"] == "2"
         shown += page.json["refs"]
         path = next_page(page.headers.get("link"))
     assert {ref["name"]: ref["oid"] for ref in shown} == {**work.refs()}
@@ -261,8 +266,13 @@ def test_a_transaction_can_be_looked_up_on_every_node(rabbitmq: Cluster, work: W
             shown = get(rabbitmq, node, f"/transactions/{txn}")
             assert shown.status == 200, shown
             body = shown.json
-            assert (body["transaction_id"], body["repo_id"], body["kind"]) == (txn, name, kind)
-            assert (body["outcome"], body["node_id"], body["version"], body["quorum"]) == ("committed", taker, version, 2)
+            assert body["transaction_id"] == txn
+            assert body["repo_id"] == name
+            assert body["kind"] == kind
+            assert body["outcome"] == "committed"
+            assert body["node_id"] == taker
+            assert body["version"] == version
+            assert body["quorum"] == 2
             assert len([vote for vote in body["votes"] if vote["vote"] == "yes"]) >= 2
             assert {"prepare", "decide"} <= body["phases_ms"].keys()
     problem(get(rabbitmq, 2, "/transactions/20200101-00000000000000000000"), 404, "transaction-absent")
@@ -324,14 +334,18 @@ def test_the_health_endpoint_reports_lost_and_recovered_peers(rabbitmq: Cluster)
         return body
 
     whole = health(1)
-    assert (whole["node_id"], whole["status"], whole["peer_count"]) == ("node-1", "ok", 2)
-    assert (whole["broker"]["name"], whole["broker"]["state"]) == (rabbitmq.broker, "up")
+    assert whole["node_id"] == "node-1"
+    assert whole["status"] == "ok"
+    assert whole["peer_count"] == 2
+    assert whole["broker"]["name"] == rabbitmq.broker
+    assert whole["broker"]["state"] == "up"
     assert 0 <= whole["cpu_percent"] <= 100
     assert 0 < whole["memory_percent"] < 100
     rabbitmq.kill(3)
     wait(lambda: health(1)["status"] == "degraded", 30, "one peer's loss is noticed")
     seen = {peer["node_id"]: peer for peer in health(1)["peers"]}
-    assert (seen["node-2"]["state"], seen["node-3"]["state"]) == ("alive", "suspected")
+    assert seen["node-2"]["state"] == "alive"
+    assert seen["node-3"]["state"] == "suspected"
     assert seen["node-3"]["reason"]
     assert get(rabbitmq, 1, "/readyz?role=write").status == 200, "two of three write"
     rabbitmq.kill(2)
@@ -354,7 +368,9 @@ def test_the_doctor_command_suggests_a_working_fix_for_a_dead_broker(own_rabbitm
     own_rabbitmq.start(2)
     own_rabbitmq.wait_ready()
     body = get(own_rabbitmq, 2, "/health").json
-    assert (body["status"], body["write_ready"], body["broker"]["state"]) == ("degraded", True, "down")
+    assert body["status"] == "degraded"
+    assert body["write_ready"] is True
+    assert body["broker"]["state"] == "down"
     assert body["broker"]["detail"]
     assert body["broker"]["fallback"] == ["node-1", "node-3"]
     own_rabbitmq.create(2)
@@ -376,6 +392,7 @@ def test_a_node_serves_the_openapi_document_and_describes_problem_types(rabbitmq
     assert {"/repos", "/repos/{owner}/{repo}/history", "/transactions/{transaction_id}", "/health"} <= paths.keys()
     refused = get(rabbitmq, 3, "/repos/no/such")
     kind = get(rabbitmq, 1, problem(refused, 404, "repository-absent")["type"])
-    assert (kind.status, kind.json["status"]) == (200, 404)
+    assert kind.status == 200
+    assert kind.json["status"] == 404
     named = get(rabbitmq, 1, "/repos/no/such", X_Request_Id="asked-by-a-test")
     assert named.json["request_id"] == named.headers["x-request-id"] == "asked-by-a-test"

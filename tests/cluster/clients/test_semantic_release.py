@@ -49,7 +49,9 @@ def test_python_semantic_release_can_publish_a_release(tmp_path):
             done = subprocess.run([PROGRAM, command], cwd=work, env=environment, capture_output=True, text=True, timeout=120)
             assert done.returncode == 0, done.stderr
         release = request(url, "GET", "/api/v3/repos/ada/app/releases/latest").body
-        assert (release["tag_name"], "Initial Release" in release["body"]) == ("v1.0.0", True)
+        assert release["tag_name"] == "v1.0.0"
+        assert "Initial Release" in release["body"]
         (asset,) = release["assets"]
         answer = urllib3.request("GET", asset["browser_download_url"], headers={"Authorization": f"Bearer {token}"})
-        assert (asset["name"], answer.data) == ("app-1.0.0.tar.gz", b"built\n")
+        assert asset["name"] == "app-1.0.0.tar.gz"
+        assert answer.data == b"built\n"

@@ -191,7 +191,9 @@ def test_host_keys_are_rotated_without_disrupting_clients(ssh: SshCluster, tmp_p
 
             wait(read, PATIENCE_S, f"node-{node} has read its host keys")
             said = greet(ssh, node, by_name)
-            assert (said.code, said.err.count("\n"), said.err[:10]) == (0, 1, "Hello ada."), said
+            assert said.code == 0, said
+            assert said.err.count("\n") == 1, said
+            assert said.err[:10] == "Hello ada.", said
 
     assert "no rotation is in progress" in ssh.cli("ssh", "rotate", "--finish", ok=False).err
     ssh.cli("ssh", "rotate")

@@ -187,22 +187,26 @@ def test_opentofu_can_create_update_and_destroy_resources(nodes, receiver, tmp_p
     assert first["acme/web"]["topics"] == ["go", "site"]
     assert first[team]["members"] == {"eve": "read"}
     kind, body = push("one", "first secret")
-    assert (kind, json.loads(parse_qs(body)["payload"][0])["ref"]) == ("application/x-www-form-urlencoded", "refs/heads/main")
+    assert kind == "application/x-www-form-urlencoded"
+    assert json.loads(parse_qs(body)["payload"][0])["ref"] == "refs/heads/main"
 
     (outsider,) = (node for node in range(1, 5) if not nodes.folder_of(node, "acme/web").exists())
     second = apply(changed=True)
-    assert (second["acme/web"]["about"], second["acme/web"]["public"]) == ("The shop", True)
+    assert second["acme/web"]["about"] == "The shop"
+    assert second["acme/web"]["public"] is True
     assert second["acme/web"]["grants"] == {"bob": "admin", team: "admin"}
     rule = {"push": [team, "ada"], "force": [], "statuses": {"ci/build", "lint"}, "strict": True}
     assert rule_of(second) == rule | {"terraform": "checks"}
     refused = request(nodes.url(2), "PUT", "/api/v3/repos/acme/web/contents/untested", body=file(), headers=bearer)
-    assert (refused.status, "lint is missing" in refused.body["message"]) == (422, True)
+    assert refused.status == 422
+    assert "lint is missing" in refused.body["message"]
     topic = {"ref": "refs/heads/topic", "sha": nodes.get(1, "/api/v3/repos/acme/web/commits/main", **bearer).body["sha"]}
     assert request(nodes.url(2), "POST", "/api/v3/repos/acme/web/git/refs", body=topic, headers=bearer).ok
     assert second[team]["members"] == {"eve": "admin"}
     nodes.cli("hook", "rotate", "--now", "--yes")
     kind, body = push("two", "second secret", "topic")
-    assert (kind, json.loads(body)["ref"]) == ("application/json", "refs/heads/topic")
+    assert kind == "application/json"
+    assert json.loads(body)["ref"] == "refs/heads/topic"
 
     # A refused rule changes nothing, and the next plan still shows the rule as missing.
     (folder / "graphql.tf").write_text(GRAPHQL_RULE)
@@ -215,4 +219,5 @@ def test_opentofu_can_create_update_and_destroy_resources(nodes, receiver, tmp_p
 
     tofu("destroy", "-auto-approve", changed=True)
     assert records().keys() == {"ada", *accounts, team}
-    assert (records()[team], nodes.get(1, "/repos/acme/web", **bearer).status) == ({"kind": "removed"}, 404)
+    assert records()[team] == {"kind": "removed"}
+    assert nodes.get(1, "/repos/acme/web", **bearer).status == 404

@@ -69,7 +69,8 @@ def test_broker_faults_benchmark_has_no_refused_or_lost_pushes() -> None:
     seen = bench("broker_faults", "--rounds", "1", "--faults", *faults, "--broker", source.kind, *image)
     for fault in faults:
         assert seen[fault]["during_fault"] > 0
-        assert (seen[fault]["refused"], seen[fault]["lost"]) == (0, 0)
+        assert seen[fault]["refused"] == 0
+        assert seen[fault]["lost"] == 0
 
 
 def test_real_repository_benchmark_measures_every_operation_on_every_server(tmp_path: Path) -> None:
@@ -79,7 +80,8 @@ def test_real_repository_benchmark_measures_every_operation_on_every_server(tmp_
     small = ("--pushes", "2", "--rounds", "1", "--fleet", "2", "--broker", "direct", "--servers", "password", "in-turn")
     seen = bench("real", "--repository", str(work.path), *small)
     fleet = seen["rows"].pop("fleet of 2")
-    assert (len(seen["rows"]), set(fleet)) == (11, {"http-backend", "in-turn"})
+    assert len(seen["rows"]) == 11
+    assert set(fleet) == {"http-backend", "in-turn"}
     for row in seen["rows"].values():
         assert set(row) == {"http-backend", "password", "in-turn"}
         assert all(cell["seconds"] and cell["client_cpu_s"] > 0 for cell in row.values())

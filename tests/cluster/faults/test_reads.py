@@ -141,7 +141,8 @@ def test_a_partitioned_node_refuses_strong_reads_but_serves_local_reads(cluster:
             with timed() as seconds:
                 refused = get(cluster, 3, f"/repos/{name}/refs")
                 assert seconds() < 6, "a stated bound"
-            assert (refused.status, refused.json["type"]) == (503, "/problems/read-unavailable"), refused
+            assert refused.status == 503, refused
+            assert refused.json["type"] == "/problems/read-unavailable", refused
             assert int(refused.headers["retry-after"]) > 0
             assert refused.headers["x-gitquorum-version"] == str(version), "what it could show"
             stale = get(cluster, 3, f"/repos/{name}/refs", LOCAL)
@@ -153,6 +154,7 @@ def test_a_partitioned_node_refuses_strong_reads_but_serves_local_reads(cluster:
         assert work.git("ls-remote", cluster.url(3, name), ok=False).code != 0
         assert first in work.git(*git_local, "ls-remote", cluster.url(3, name)).out
         ahead = get(cluster, 3, f"/repos/{name}", LOCAL, {"X-Gitquorum-Min-Version": str(version + 1)})
-        assert (ahead.status, ahead.json["type"]) == (503, "/problems/version-not-reached"), ahead
+        assert ahead.status == 503, ahead
+        assert ahead.json["type"] == "/problems/version-not-reached", ahead
         assert "retry-after" in ahead.headers
     assert served(cluster, 3, name) == second, "the first one that is served is right"

@@ -104,7 +104,8 @@ def test_only_one_process_survives_when_a_data_directory_is_cloned(direct: Clust
             pushed(direct, work, name)
         shutil.rmtree(tmp_path / "copy")
         shutil.copytree(tmp_path / start / "data", tmp_path / "copy", symlinks=True)
-    assert (standing(direct, 3), incarnation(direct, 3)) == ("member", before)
+    assert standing(direct, 3) == "member"
+    assert incarnation(direct, 3) == before
     whole(direct, name)
 
 

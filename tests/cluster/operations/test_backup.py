@@ -196,7 +196,8 @@ def test_a_cluster_that_has_lost_all_disks_is_restored_from_a_backup(
             changed.setattr(pieces, "written", ref_batches.written)
             assert restore(site.url, path, output, only=["acme/web"])["restored"] == ["acme/web"]
         done = site.cluster.cli("restore", str(path), "--json", timeout_s=120).json()
-        assert (done["restored"], done["existing"]) == (["acme/empty", *BUSY, "bob/own"], ["acme/web"])
+        assert done["restored"] == ["acme/empty", *BUSY, "bob/own"]
+        assert done["existing"] == ["acme/web"]
 
         for number, (name, refs) in enumerate(expected.items()):
             copy = tmp_path / f"copy-{number}.git"
@@ -212,7 +213,9 @@ def test_a_cluster_that_has_lost_all_disks_is_restored_from_a_backup(
         git("push", site.address("acme/r0"), f":{deleted}", cwd=copy)
         site.do("PATCH", "/access", {"acme/web": None})
         again = restore(site.url, path, output)
-        assert (again["restored"], again["rights"].split()[0]) == ([], "0"), "it knows its own records"
+        # It knows its own records.
+        assert again["restored"] == []
+        assert again["rights"].split()[0] == "0"
         assert "acme/web" not in site.do("GET", "/access")["records"], "it was removed after the restore"
         assert deleted not in site.refs("acme/r0"), "it was deleted after the restore"
 
@@ -252,7 +255,9 @@ def test_later_backups_copy_only_the_missing_packs(
         with pytest.raises(CommandError, match="1 files"):
             verify(path, output)
         (found,) = json.loads(capsys.readouterr().out)["damaged"]
-        assert (found["file"], found["backups"], found["repositories"]) == (file, numbers, [hurt])
+        assert found["file"] == file
+        assert found["backups"] == numbers
+        assert found["repositories"] == [hurt]
         (path / file).write_bytes(good)
     (path / pack).unlink()
     assert backup(site.url, path, None, output)["packs_copied"] == 1
@@ -291,4 +296,5 @@ def test_later_backups_copy_only_the_missing_packs(
     monkeypatch.setattr(Source, "copy", lambda *_: False)
     with pytest.raises(CommandError, match="backup 6 missed 1") as missed:
         backup(site.url, path, 1, output)
-    assert (missed.value.code, Folder(path).numbers()) == (Exit.FAILED, [5, 6])
+    assert missed.value.code == Exit.FAILED
+    assert Folder(path).numbers() == [5, 6]

@@ -60,7 +60,8 @@ def test_the_folder_of_a_single_node_grants_operator_access(closed: Cluster) -> 
     assert closed.cli(*one, "status", "--json").json()["ready"]
     closed.cli(*one, "verify")
     refused = closed.cli(*one, "kill", "1", ok=False)
-    assert (refused.code, "is the folder of one node" in refused.err) == (Exit.USAGE, True)
+    assert refused.code == Exit.USAGE
+    assert "is the folder of one node" in refused.err
 
 
 @pytest.mark.long

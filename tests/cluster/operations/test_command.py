@@ -76,7 +76,8 @@ def test_a_cluster_can_be_started_stopped_restarted_and_purged(own: Cluster, wor
 
     again = own.cli("up", "--json")
     assert "already up: 3 nodes, no broker: direct transport" in again.err
-    assert (again.json()["already_up"], again.json()["started"]) == (True, [])
+    assert again.json()["already_up"] is True
+    assert again.json()["started"] == []
     assert [own.pid(node) for node in NODES] == pids
     other = told(_cli(own, "up", "--nodes", "2"), Exit.USAGE)
     assert "has 3 nodes" in other
@@ -100,11 +101,13 @@ def test_a_cluster_can_be_started_stopped_restarted_and_purged(own: Cluster, wor
     assert "start the cluster with: gitquorum up" in nobody
 
     back = own.cli("up", "--json", timeout_s=UP_TIMEOUT_S).json()
-    assert (back["already_up"], back["started"]) == (False, ["node-1", "node-2", "node-3"])
+    assert back["already_up"] is False
+    assert back["started"] == ["node-1", "node-2", "node-3"]
     assert own.ls_remote(3, name) == {"refs/heads/main": oid}, "repositories stay"
     own.agree(name)
     (shown,) = own.status()["repositories"]
-    assert (shown["repo_id"], {each["version"] for each in shown["replicas"]}) == (name, {2})
+    assert shown["repo_id"] == name
+    assert {each["version"] for each in shown["replicas"]} == {2}
     own.cli("down", "--purge")
     assert not own.home.exists()
     assert not own.processes()
@@ -172,7 +175,8 @@ def test_the_status_and_doctor_commands_notice_when_a_node_dies_and_returns(rabb
     assert "node-3 is gone" in problem["detail"]
     assert problem["fix"] == "gitquorum start node-3"
     started = rabbitmq.cli(*problem["fix"].split()[1:], "--json").json()
-    assert (started["node"], started["started"]) == ("node-3", True)
+    assert started["node"] == "node-3"
+    assert started["started"] is True
     assert rabbitmq.cli("start", "3", "--json").json()["started"] is False, "no error"
     wait(rabbitmq.ready, 60, "the cluster is whole again")
     rabbitmq.agree(name)
@@ -213,7 +217,9 @@ def test_a_second_server_on_the_same_data_directory_fails_with_a_one_line_error(
 def test_repositories_are_created_listed_shown_and_deleted(rabbitmq: Cluster, work: Work) -> None:
     name = f"command/lifecycle-{time.monotonic_ns()}"
     created = rabbitmq.cli("repo", "create", name, "--node", "2", "--json").json()
-    assert (created["repo_id"], created["version"], created["quorum"]) == (name, 1, 2)
+    assert created["repo_id"] == name
+    assert created["version"] == 1
+    assert created["quorum"] == 2
     assert f"{name} exists already" in told(_cli(rabbitmq, "repo", "create", name), Exit.FAILED)
     work.commit()
     pushed = work.git("push", rabbitmq.url(1, name), "HEAD:main")
@@ -226,12 +232,15 @@ def test_repositories_are_created_listed_shown_and_deleted(rabbitmq: Cluster, wo
     assert {(each["state"], each["digest"]) for each in shown["replicas"]} == {("current", shown["digest"])}
     for node in NODES:
         found = rabbitmq.tx_show(pushed.transaction, node)
-        assert (found["outcome"], found["version"], found["node_id"]) == ("committed", 2, "node-1")
+        assert found["outcome"] == "committed"
+        assert found["version"] == 2
+        assert found["node_id"] == "node-1"
     assert "committed" in rabbitmq.cli("tx", "show", pushed.transaction).out
     assert "to delete without confirmation, use --yes" in told_last(_cli(rabbitmq, "repo", "delete", name), Exit.USAGE)
     assert rabbitmq.agree(name) == 2
     deleted = rabbitmq.cli("repo", "delete", name, "--yes", "--json").json()
-    assert (deleted["deleted"], deleted["version"]) == (True, 4)
+    assert deleted["deleted"] is True
+    assert deleted["version"] == 4
     assert name in told(_cli(rabbitmq, "repo", "show", name), Exit.NOT_FOUND)
     assert name in told(_cli(rabbitmq, "repo", "delete", name, "--yes"), Exit.NOT_FOUND)
 

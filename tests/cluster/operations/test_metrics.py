@@ -65,7 +65,9 @@ def test_an_overloaded_and_isolated_node_still_serves_metrics(direct: Cluster) -
         for each in crowd:
             each.close()
     assert now("gate_refused_total", gate="connections") == now("requests_total", route="unread", told="failed") >= 12
-    assert (now("peer_up"), now("ready", role="read"), now("ready", role="write")) == (0, 1, 0)
+    assert now("peer_up") == 0
+    assert now("ready", role="read") == 1
+    assert now("ready", role="write") == 0
 
 
 @pytest.mark.long

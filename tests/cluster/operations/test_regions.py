@@ -67,7 +67,8 @@ def test_a_partitioned_read_replica_serves_clones_large_files_and_web_pages(regi
         for node in regions.far:  # a node without a replica forwards requests to the read replica
             url, into = f"{node.url}/{name}.git", tmp_path / node.id
             git(*header_options(regions.headers | LOCAL), "clone", "-q", url, str(into), cwd=tmp_path, **FILTER)
-            assert (Work(into).tip(), (into / "logo.psd").read_bytes()) == (tip, logo)
+            assert Work(into).tip() == tip
+            assert (into / "logo.psd").read_bytes() == logo
             page = Request(f"{node.url}/{name}", headers={"Accept": "text/html"})
             with urlopen(page, timeout=PATIENCE_S) as answer:
                 assert b"Made in Boston" in answer.read()

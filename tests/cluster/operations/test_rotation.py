@@ -126,7 +126,8 @@ def test_all_keys_are_rotated_after_a_removal_and_no_push_fails(tmp_path, capsys
         for kind in KINDS:
             machines.do(2, f"{kind} rotate --finish")
         assert machines.findings(1) == []
-        assert (verifies(3, old_secret), verifies(3, hook["secret"])) == (False, True)
+        assert verifies(3, old_secret) is False
+        assert verifies(3, hook["secret"]) is True
         wait(lambda: not set(old_hosts) & set(machines.do(3, "ssh known-hosts --node 1")), 30, "the new host keys")
         done.set()
         pushes = pushing.result()

@@ -55,7 +55,9 @@ def test_the_printed_commands_grow_a_cluster_that_survives_the_loss_of_its_first
     assert founded.code == 0, founded.err
     (token,) = printed(founded.out, "Token:")
     wrong = laptop.run("login", first.url, "--ca-fingerprint", "sha256:" + "0" * 64, stdin=token)
-    assert (wrong.code, "has another fingerprint" in wrong.err, list(laptop.home.iterdir())) == (1, True, [])
+    assert wrong.code == 1
+    assert "has another fingerprint" in wrong.err
+    assert list(laptop.home.iterdir()) == []
     assert laptop.run(*printed(founded.out, "gitquorum login"), stdin=token).code == 0
     assert laptop.run(*printed(founded.out, "gitquorum repo create")).code == 0
     git(*printed(founded.out, "git clone"), cwd=laptop.home, GIT_CONFIG_GLOBAL=str(laptop.home / ".gitconfig"))
@@ -66,7 +68,9 @@ def test_the_printed_commands_grow_a_cluster_that_survives_the_loss_of_its_first
     assert second.run(*printed(invited[0], "gitquorum setup"), "--dry-run").code == 0
     assert second.files() == before
     joined = second.run(*printed(invited[0], "gitquorum setup"), "--json").json
-    assert (joined["ssh_url"], joined["token"], joined["notes"]) == (f"ssh://git@127.0.0.2:{ssh_port}/ada/web.git", None, [])
+    assert joined["ssh_url"] == f"ssh://git@127.0.0.2:{ssh_port}/ada/web.git"
+    assert joined["token"] is None
+    assert joined["notes"] == []
     last = third.run("setup", "--join", "-", stdin=invited[1])
     assert last.code == 0, last.err
 
@@ -149,11 +153,14 @@ def test_a_machine_is_rescued_renamed_backed_up_restored_and_uninstalled(machine
     assert {name: (second.folder / name).read_bytes() for name in shared} == shared
     assert 'public_url = "https://git.example.org"' in (second.folder / "node.toml").read_text()
 
-    assert (second.run("uninstall").code, second.run("uninstall", "--yes").code, second.unit.exists()) == (0, 2, True)
+    assert second.run("uninstall").code == 0
+    assert second.run("uninstall", "--yes").code == 2
+    assert second.unit.exists()
     assert second.run("uninstall", "--yes", "--force").code == 0
     left = [path.exists() for path in (second.unit, second.root / "opt/gitquorum", second.folder / "data/ada/web.git")]
     assert left == [False, False, True]
-    assert (second.run("uninstall", "--yes", "--purge", "--force").code, second.folder.exists()) == (0, False)
+    assert second.run("uninstall", "--yes", "--purge", "--force").code == 0
+    assert not second.folder.exists()
 
 
 @pytest.mark.long
@@ -177,7 +184,8 @@ def test_reruns_finish_what_was_interrupted_after_the_node_had_started(machines,
     with socket.create_server(("127.0.0.2", urlsplit(second.url).port)), monkeypatch.context() as patched:
         patched.setattr(time, "time", lambda: now + 600)
         assert "checks failed: port, clock\n" in second.run("setup", "--join", invitation).err
-    assert (second.files(), first.run("node", "list", "--json").json["invited"]) == (before, ["node-2"])
+    assert second.files() == before
+    assert first.run("node", "list", "--json").json["invited"] == ["node-2"]
 
     for module, step in ((join, "configure"), (service, "start")):
         with monkeypatch.context() as patched:

@@ -39,7 +39,9 @@ def test_the_trace_of_an_aborted_push_links_to_the_clients_trace(direct: Cluster
 
         push = wait(pushes, 30, "the push's spans arrive")[0]
     about = attributes(push)
-    assert (about["gitquorum.outcome"], about["gitquorum.repository"], push.status.code) == ("aborted", name, 2)
+    assert about["gitquorum.outcome"] == "aborted"
+    assert about["gitquorum.repository"] == name
+    assert push.status.code == 2
     spans = {span.name: span for span in jaeger.spans(trace_id(about["gitquorum.transaction"]))}
     assert {"judge", "stage", "queue", "prepare", "abort"} < spans.keys()
     assert attributes(spans["vote of node-3"])["gitquorum.vote"] == "no answer"

@@ -219,7 +219,9 @@ async def test_dead_lettering_cannot_be_used_to_impersonate_a_node(broker: Broke
         assert [each["properties"].get("user_id") for each in copies] == [ONE, None, ONE, ONE], "the broker carried all four"
         await until(lambda: two.requests, PATIENCE_S, 0.02)
         await until(lambda: counters(two)["dead lettered"] == 3, PATIENCE_S, 0.02)
-        assert (counters(two)["wrong user"], counters(two)["refused"]) == (2, 1), "captured ones; the lie"
+        # Captured ones; the lie.
+        assert counters(two)["wrong user"] == 2
+        assert counters(two)["refused"] == 1
         assert cluster.received(TWO).refused == {"bad signature": 1}
         assert two.requests == [(ONE, claim())], "a key is no sender: what node-1 signed is node-1's, whatever it says"
     await asyncio.to_thread(broker.purge)

@@ -49,14 +49,19 @@ async def test_a_prepare_message_can_be_read_from_the_inspect_queue_repeatedly(c
         assert asked["routing_key"] == "node-1.node%2E2.prepare"
         assert properties["message_id"] == properties["correlation_id"] == tagged["id"]
         assert properties["reply_to"] == "gitquorum.node-1.replies"
-        assert (properties["app_id"], properties["user_id"], sender) == ("gitquorum", "node-1", "node-1")
+        assert properties["app_id"] == "gitquorum"
+        assert properties["user_id"] == "node-1"
+        assert sender == "node-1"
         assert properties["content_type"] == "application/json"
         assert "delivery_mode" not in properties, "it does not outlive the broker"
         assert abs(properties["timestamp"] - time.time()) < 60
         headers = properties["headers"]
-        assert (headers["sender"], headers["receiver"]) == ("node-1", "node.2")
-        assert (headers["repository"], headers["version"]) == ("alice/project", 1)
-        assert (headers["ballot"], headers["deadline_s"]) == ("3.node-1.1", "2.000")
+        assert headers["sender"] == "node-1"
+        assert headers["receiver"] == "node.2"
+        assert headers["repository"] == "alice/project"
+        assert headers["version"] == 1
+        assert headers["ballot"] == "3.node-1.1"
+        assert headers["deadline_s"] == "2.000"
         assert tagged["body"]["change"]["requests"][0]["txn"] == "tx-1"
         (answer,) = (item for item in found if item["properties"]["type"] == "gitquorum.refused.v1")
         assert answer["properties"]["correlation_id"] == properties["message_id"]
@@ -83,7 +88,8 @@ async def test_envelope_with_several_messages_has_readable_headers(cluster: Amqp
     ]
     headers = asked["properties"]["headers"]
     ids = [tagged["id"] for tagged in of(asked)[0]]
-    assert (headers["prepare"], headers["claim"]) == (2, 21)
+    assert headers["prepare"] == 2
+    assert headers["claim"] == 21
     assert headers["repositories"] == [REPO, *(f"alice/number-{number}" for number in range(9))]
     assert asked["properties"]["message_id"] == answered["properties"]["correlation_id"] == ids[0]
     assert answered["properties"]["headers"]["answers"] == ids
@@ -119,7 +125,8 @@ async def test_message_from_an_older_epoch_is_not_dead_lettered(cluster: AmqpClu
     late = before.seal(TWO, TaggedMessage("late", claim(round_=2)))
     await asyncio.to_thread(publish, cluster.broker, ONE, routing_key(ONE, TWO, "claim"), late.data)
     await until(lambda: counters(two)["outdated"] == 1, PATIENCE_S, 0.02)
-    assert (len(two.requests), dead_lettered(two)) == (1, 0)
+    assert len(two.requests) == 1
+    assert dead_lettered(two) == 0
 
 
 async def test_each_node_has_two_connections_with_readable_names(cluster: AmqpCluster) -> None:

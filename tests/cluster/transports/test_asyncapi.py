@@ -44,7 +44,8 @@ def checked(messages: list[dict[str, Any]]) -> Counter[str]:
         assert properties["content_type"] == described["contentType"]
         assert properties["correlation_id"] == payload["letters"][0]["id"]
         sent = page["operations"][f"send{word.capitalize()}"]["bindings"]["amqp"]
-        assert (properties.get("delivery_mode", 1), properties["expiration"]) == (sent["deliveryMode"], str(sent["expiration"]))
+        assert properties.get("delivery_mode", 1) == sent["deliveryMode"]
+        assert properties["expiration"] == str(sent["expiration"])
         assert properties["timestamp"] > 0
         assert max(len(json.dumps(tagged["body"])) for tagged in payload["letters"]) <= described["x-bytes-max"]
         found[word] += 1

@@ -198,7 +198,8 @@ async def test_an_oversized_history_page_is_truncated_to_its_first_entries(
 async def test_a_node_that_has_no_direct_transport_refuses_protocol_messages_over_http(kind: str, status: int) -> None:
     server = DirectServer(codec(TWO), Answering(pong, nothing), transport=None)
     answer = await server.serve(kind, sealed(claim()))
-    assert (answer.status, answer.content_type) == (status, "application/problem+json")
+    assert answer.status == status
+    assert answer.content_type == "application/problem+json"
     assert isinstance(answer.body, bytes)
     assert json.loads(answer.body)["status"] == status
 
@@ -233,7 +234,8 @@ async def test_stopping_a_node_completes_its_pending_responses(cluster: DirectCl
         await two.transport.stop()
         assert (await waiting).body == b""
         answer = await server.serve("mail", sealed(claim()))
-    assert (answer.status, answer.retry_after_s) == (503, 1)
+    assert answer.status == 503
+    assert answer.retry_after_s == 1
 
 
 async def test_a_failing_handler_returns_500_and_a_busy_handler_returns_503() -> None:
@@ -242,9 +244,11 @@ async def test_a_failing_handler_returns_500_and_a_busy_handler_returns_503() ->
 
     server = DirectServer(codec(TWO), Answering(fails, nothing), transport=None)
     busy = await server.serve("ping", sealed(Ping()))
-    assert (busy.status, busy.retry_after_s) == (503, 1)
+    assert busy.status == 503
+    assert busy.retry_after_s == 1
     answer = await server.serve("query", sealed(Query(REPO)))
-    assert (answer.status, answer.retry_after_s) == (500, None)
+    assert answer.status == 500
+    assert answer.retry_after_s is None
     assert b"secret" not in answer.body  # type: ignore[operator]
 
 
@@ -261,7 +265,8 @@ async def test_requests_above_the_limit_get_503(monkeypatch: pytest.MonkeyPatch)
     first = asyncio.create_task(server.serve("ping", body))
     await asyncio.sleep(0)
     refused_ = await server.serve("ping", body)
-    assert (refused_.status, refused_.retry_after_s) == (503, 1)
+    assert refused_.status == 503
+    assert refused_.retry_after_s == 1
     release.set()
     assert (await first).status == 200
 

@@ -66,4 +66,5 @@ def test_a_killed_container_keeps_its_ports_users_and_durable_messages(container
         container.wait(amqp)
     container.start()
     container.wait(amqp)
-    assert (count(inbox(ONE)), count(INSPECT_QUEUE)) == (1, 1)
+    assert count(inbox(ONE)) == 1
+    assert count(INSPECT_QUEUE) == 1

@@ -55,7 +55,8 @@ def test_a_prepare_stays_in_the_queue_after_it_is_read(own_rabbitmq: Cluster, ma
     assert headers["ballot"].split(".")[1] == "node-1"
     assert float(headers["deadline_s"]) > 0, "how long the coordinator counts"
     update = tagged["body"]["change"]["requests"][0]["updates"][0]
-    assert (update["ref"], update["new"]) == ("refs/heads/main", oid)
+    assert update["ref"] == "refs/heads/main"
+    assert update["new"] == oid
     payloads = Counter(each["payload"] for each in prepares)
     wait(
         lambda: Counter(each["payload"] for each in of_both() if each["redelivered"]) >= payloads,

@@ -55,7 +55,8 @@ def test_another_process_can_stop_and_restart_the_broker_on_the_same_ports(serve
     assert not answers(first.amqp_port)
     assert not answers(place["epmd_port"])
     again = server.start(DEFINITIONS)
-    assert (again.amqp_port, again.management_port) == (first.amqp_port, first.management_port)
+    assert again.amqp_port == first.amqp_port
+    assert again.management_port == first.management_port
     assert again.pid != first.pid
 
 

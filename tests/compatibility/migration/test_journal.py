@@ -61,7 +61,8 @@ async def test_migration_preserves_the_rows_of_the_journal(data):
             assert (register.value, len(register.packs)) == ((await replayed(journal, name)).value, packs)
     copy = data / ".journal" / COPY_NAME
     assert preserved(data / JOURNAL) == preserved(copy) == before
-    assert (stored_format(data / JOURNAL), stored_format(copy)) == (10, 4)
+    assert stored_format(data / JOURNAL) == 10
+    assert stored_format(copy) == 4
     assert select(copy, "PRAGMA user_version") == [(0,)]
     assert select(data / JOURNAL, "PRAGMA integrity_check") == [("ok",)]
 

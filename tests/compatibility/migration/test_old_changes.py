@@ -34,4 +34,5 @@ async def test_old_history_gets_one_empty_change_even_after_two_backups(monkeypa
             snapshots = cluster[node].service.snapshots
             taken = await snapshots.proof(await snapshots.present(NAME.key))
             after = snapshot.proved(NAME.key, [taken.page(0)], lambda *_: None).register
-            assert (after.position.version, after.value) == (4, before.value)
+            assert after.position.version == 4
+            assert after.value == before.value

@@ -85,7 +85,9 @@ async def test_failed_sign_ins_reads_and_limits_use_the_clients_address(tmp_path
             assert await status("/repos/ada/web", Private_Token="gqt_wrong") == 401
             assert await status("/-/sign-in", CLIENT, "POST", {"token": "gqt_wrong"}, Origin=url, Accept="text/html") == 422
         events = [line["event"] for line in lines if line.get("address") == CLIENT]
-        assert (events.count("access"), events.count("sign-in failed"), events.count("request")) == (1, 7, 6)
+        assert events.count("access") == 1
+        assert events.count("sign-in failed") == 7
+        assert events.count("request") == 6
         assert site.forwarded
         assert not any(secret in str(lines) for secret in ("gqt_wrong", f"'address': '{PROXY}'"))
         assert 429 in [await status("/repos/ada/web", f"2001:db8::{number}") for number in range(40)]
@@ -132,4 +134,5 @@ async def test_ssh_takes_the_address_from_a_trusted_proxy_and_logs_failed_sign_i
             with pytest.raises(asyncssh.PermissionDenied):
                 await read(PROXY, HEADER, asyncssh.generate_private_key("ssh-ed25519"))
             await wait_for(lambda: not here.listener.busy())
-    assert (addresses("access"), addresses("sign-in failed")) == ([CLIENT, PROXY, STRANGER], [CLIENT])
+    assert addresses("access") == [CLIENT, PROXY, STRANGER]
+    assert addresses("sign-in failed") == [CLIENT]

@@ -52,10 +52,12 @@ async def test_every_front_end_answers_503_to_an_expiring_credential_and_serves_
             for secret, status in ((expiring.secret, refused), (browser.token, 200)):
                 headers = {"Authorization": f"Bearer {secret}", "Content-Type": "application/vnd.git-lfs+json"}
                 answer = await ask(made.apps[A], method, path, body, headers)
-                assert (answer.status, b"cannot tell the time" in answer.body) == (status, status != 200), (path, answer.body)
+                assert answer.status == status, (path, answer.body)
+                assert (b"cannot tell the time" in answer.body) == (status != 200), (path, answer.body)
                 assert "www-authenticate" not in answer.headers
         for page in (await browser.get(f"/{WEB}"), await made.stranger().post("/-/sign-in", {"token": browser.token})):
-            assert (page.status, "set-cookie" in page.headers) == (503, False)
+            assert page.status == 503
+            assert "set-cookie" not in page.headers
             assert "cannot tell the time" in words(page)
         assert UNDECIDED_EXPIRY[1:] in (await here.git("ls-remote", here.url, key="year", ok=False)).err
         assert here.tip in (await here.git("ls-remote", here.url)).out

@@ -108,7 +108,8 @@ async def check_size_limits(site):
 
 async def test_rest_requests_web_pages_and_large_files_are_forwarded(site):
     shown = await call(site, "GET", f"/repos/{WEB}")
-    assert (shown.json["version"], site.forwarded) == (2, site.voters[:1])
+    assert shown.json["version"] == 2
+    assert site.forwarded == site.voters[:1]
     assert (await call(site, "GET", f"/repos/{WEB}", If_None_Match=shown.headers["etag"])).status == 304
     assert (await call(site, "GET", f"/repos/{WEB}/voters")).json["voters"] == sorted(site.voters)
     assert (await call(site, "HEAD", f"/{WEB}/raw/main/README.md")).status == 200
@@ -120,7 +121,8 @@ async def test_rest_requests_web_pages_and_large_files_are_forwarded(site):
     assert (await call(site, "GET", path)).body == content
 
     forked = await call(site, "POST", "/repos", json={"repo_id": "ada/Fork", "from": WEB})
-    assert (forked.status, forked.json["parent"]["large_files"]) == (201, 1)
+    assert forked.status == 201
+    assert forked.json["parent"]["large_files"] == 1
     created = [
         await call(site, "POST", "/repos", node=node, json={"repo_id": "ada/new"}, Idempotency_Key="k") for node in NODES
     ]
@@ -445,7 +447,8 @@ async def test_access_rules_also_apply_to_forwarded_requests(site):
                         not path.partition("?")[0].endswith(("/voters", "/recover", "/outposts", "/eu"))
                     ), (method, path, who)
                 else:
-                    assert (answer.status, site.forwarded) == (row[who], []), (method, path, who)
+                    assert answer.status == row[who], (method, path, who)
+                    assert site.forwarded == [], (method, path, who)
 
     await check(*secrets)
     assert (await call(site, "POST", f"/repos/{WEB}/rename", json={"to": "acme/shop"})).status == 200

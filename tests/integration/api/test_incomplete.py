@@ -48,13 +48,15 @@ async def test_an_incomplete_repository_serves_its_settings_but_not_its_content(
             assert "incomplete until 'gitquorum restore' has finished" in await ada.reads(f"/{WEB}{path}", 409)
         assert {path: await status(path) for path in CONTENT} == dict.fromkeys(CONTENT, 409)
         assert await status(f"/api/v3/repos/{WEB}/git/refs", "POST", {"ref": "refs/heads/new", "sha": tip}) == 409
-        assert (await batch("download"), await batch("upload")) == (409, 200)
+        assert await batch("download") == 409
+        assert await batch("upload") == 200
         assert {path: await status(path) for path in ALLOWED} == dict.fromkeys(ALLOWED, 200)
         await ada.reads(f"/{WEB}/settings")
         await ada.reads(f"/{WEB}/pushes")
 
         await move_mark(tip, ZERO_OID)
-        assert (await status(f"/repos/{WEB}/refs"), await status(f"/api/v3/repos/{WEB}/git/refs")) == (200, 200)
+        assert await status(f"/repos/{WEB}/refs") == 200
+        assert await status(f"/api/v3/repos/{WEB}/git/refs") == 200
         await ada.reads(f"/{WEB}/refs")
 
 

@@ -139,7 +139,8 @@ async def test_the_github_api_shows_current_names(tmp_path):
         committed(await Client(here.cluster).rename("acme/web", "acme/site"))
         renamed = await call("GET", "/repos/acme/web")
         second = await call("POST", "/orgs/acme/repos", {"name": "web"})
-        assert (renamed["full_name"], second["full_name"]) == ("acme/site", "acme/web")
+        assert renamed["full_name"] == "acme/site"
+        assert second["full_name"] == "acme/web"
         assert first["id"] == renamed["id"] != second["id"]
         assert [each["name"] for each in await call("GET", "/orgs/acme/repos")] == ["site", "web"]
 

@@ -65,7 +65,8 @@ async def test_reads_are_served_locally_and_writes_go_to_the_home_region(tmp_pat
         batch = f"/{WEB}.git/info/lfs/objects/batch", json.dumps(offer).encode()
         assert "actions" in (await call("POST", *batch, Content_Type="application/vnd.git-lfs+json")).json["objects"][0]
         assert (await call("PUT", large, content)).status == 200
-        assert (site.forwarded[0], site.forwarded[1] in HOME) == (replica, True)
+        assert site.forwarded[0] == replica
+        assert site.forwarded[1] in HOME
 
         site.forwarded.clear()
         url = f"{site.url(neighbor)}/{WEB}.git".replace("//", f"//ada:{site.auth['Authorization'][7:]}@")
@@ -79,14 +80,16 @@ async def test_reads_are_served_locally_and_writes_go_to_the_home_region(tmp_pat
 
         refs = f"/repos/{WEB}/refs"
         fresh = await call("GET", refs, X_Gitquorum_Consistency="bounded=600")
-        assert (len(fresh.json["refs"]), fresh.headers["x-gitquorum-age"]) == (2, "0.000")
+        assert len(fresh.json["refs"]) == 2
+        assert fresh.headers["x-gitquorum-age"] == "0.000"
         object.__setattr__(site.ssh_contexts[replica].config, "consistency", "local")
         for node, consistency in ((replica, "local"), (neighbor, "linearizable")):
             assert (await call("GET", refs, node=node)).headers["x-gitquorum-consistency"] == consistency
         await switch_off(site, HOME)
         for path in (refs, f"/{WEB}.git/info/refs?service=git-upload-pack"):
             old = await call("GET", path, X_Gitquorum_Consistency="bounded=600")
-            assert (old.status, old.headers["x-gitquorum-consistency"]) == (200, "bounded=600")
+            assert old.status == 200
+            assert old.headers["x-gitquorum-consistency"] == "bounded=600"
             assert float(old.headers["x-gitquorum-age"]) > 0
             assert (await call("GET", path, X_Gitquorum_Consistency="bounded=0.001")).status == 503
             assert (await call("GET", path)).status == 503

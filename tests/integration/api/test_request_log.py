@@ -142,7 +142,9 @@ async def test_a_push_whose_client_disconnects_is_counted_as_abandoned(front: Fr
 async def test_a_git_error_with_status_200_does_not_count_as_success(front: Front, error: Exception, told: str) -> None:
     front.node.fails["read"] = error
     answer = await front.fetch()
-    assert (answer.status, answer.body[4:8], front.told) == (200, b"ERR ", [("clone", told)])
+    assert answer.status == 200
+    assert answer.body[4:8] == b"ERR "
+    assert front.told == [("clone", told)]
 
 
 async def test_a_fetch_of_a_missing_object_counts_as_refused(front: Front) -> None:
@@ -179,7 +181,8 @@ async def test_a_fetch_counts_as_failed_if_git_dies(
 
 async def test_a_fetch_that_times_out_in_the_queue_counts_as_failed(front: Front) -> None:
     front.node.queue, front.node.fails["upload_pack"] = (3,), Busy("no turn")
-    assert ((await front.fetch()).status, front.told) == (200, [("clone", "failed")])
+    assert (await front.fetch()).status == 200
+    assert front.told == [("clone", "failed")]
 
 
 @pytest.mark.parametrize(
@@ -193,19 +196,23 @@ async def test_an_interrupted_clone_does_not_count_as_success(front: Front, erro
 
     front.node.fetches.upload_pack = upload_pack
     answer = await front.fetch()
-    assert (answer.status, answer.complete, front.told) == (200, False, [("clone", told)])
+    assert answer.status == 200
+    assert answer.complete is False
+    assert front.told == [("clone", told)]
 
 
 async def test_an_internal_error_counts_as_a_failure(front: Front) -> None:
     front.node.fails["read"] = ZeroDivisionError()
-    assert ((await front.fetch()).status, front.told) == (500, [("clone", "failed")])
+    assert (await front.fetch()).status == 500
+    assert front.told == [("clone", "failed")]
 
 
 async def test_the_initial_401_response_to_git_is_not_counted(tmp_path: Path) -> None:
     async with git_node(tmp_path, access="tokens") as node:
         front = in_front_of(node)
         path = "/alice/project.git/info/refs?service=git-receive-pack"
-        assert ((await ask(front.app, "GET", path)).status, front.told) == (401, [])
+        assert (await ask(front.app, "GET", path)).status == 401
+        assert front.told == []
         with capture_logs() as lines:
             await ask(front.app, "GET", path, headers={"Authorization": "Bearer gqt_wrong"})
         assert front.told == [("refs", "refused")]
@@ -265,7 +272,8 @@ async def test_requests_rejected_by_the_http_server_are_counted(front: Front) ->
     await started.wait()
     first, second = [Client(*await asyncio.open_connection(*listener.getsockname())) for _ in range(2)]
     assert (await second.until_closed())[0] == 503
-    assert (connections.load, connections.by_side("/replicate/")) == ((1, 0, 1, 1), {"clients": 1})
+    assert connections.load == (1, 0, 1, 1)
+    assert connections.by_side("/replicate/") == {"clients": 1}
     await first.send(b"garbage\r\n\r\n")
     assert (await first.until_closed())[0] == 400
     stop.set()

@@ -50,6 +50,7 @@ async def test_search_finds_lines_at_any_revision(tmp_path, capsys):
             ({"q": "a", "path": "../x"}, 404, "../x does not exist in main"),
         ):
             answer = await search(**query)
-            assert (answer.status, said in answer.body["detail"]) == (status, True), answer
+            assert answer.status == status, answer
+            assert said in answer.body["detail"], answer
         assert not here.service.contents.doubt.called
         assert (await shell.run("repo search root/web -i NEEDLE")).out == "src/b:c.py:1:needle\\x1b[0m\n"

@@ -23,7 +23,8 @@ async def test_a_protected_backup_that_cannot_be_read_stays_listed_and_stops_no_
         await op.run("backup", code=2)
         (op.backups / backup_file(1)).write_bytes(b"damaged")
         nightly = await op.run("backup", code=2)
-        assert (nightly["number"], reasons(nightly)) == (3, [(1, "acme/web", "behind")])
+        assert nightly["number"] == 3
+        assert reasons(nightly) == [(1, "acme/web", "behind")]
         await op.run("backup prune", "--keep 3 --give-up 1")
         assert (await op.run("backup", "--keep 1"))["removed"] == [2, 3]
 

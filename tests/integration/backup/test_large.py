@@ -65,7 +65,8 @@ def test_a_partial_restore_blocks_clones_and_can_be_resumed(node, monkeypatch, t
         with pytest.raises(KeyboardInterrupt):
             restore(node.url, node.backup, Recorder(), only=[BIG], number=1)
         cloned = node.git("-c", f"protocol.version={protocol}", "clone", node.remote(BIG), str(tmp_path / "half"), ok=False)
-        assert (cloned.code, "incomplete until 'gitquorum restore' has finished" in cloned.err) == (128, True)
+        assert cloned.code == 128
+        assert "incomplete until 'gitquorum restore' has finished" in cloned.err
     assert "incomplete" in request(node.url, "POST", "/repos", body={"repo_id": "acme/fork", "from": BIG}).reason
     statuses = {ClusterNode("node-1", node.server.port, tmp_path, address=node.url): {"ready": True}}
     (found,) = repositories_complete(statuses)
@@ -79,7 +80,9 @@ def test_a_partial_restore_blocks_clones_and_can_be_resumed(node, monkeypatch, t
     assert restore(node.url, node.backup, Recorder(), only=[BIG], number=1)["restored"] == [BIG]
     assert node.git("ls-remote", node.remote(BIG)).out == before
     assert repositories_complete(statuses) == []
-    assert (max(sizes) <= LIMIT_BYTES, sum(sizes) < 250_000) == (True, True), "no piece is sent twice"
+    # No piece is sent twice.
+    assert max(sizes) <= LIMIT_BYTES
+    assert sum(sizes) < 250_000
     node.git("clone", node.remote(BIG), str(tmp_path / "whole"))
 
 
@@ -89,7 +92,8 @@ def test_only_an_admin_can_set_or_clear_the_incomplete_marker(node):
     pushed = node.git(
         "push", node.remote(BIG, token), "main:refs/notes/gitquorum/incomplete/restore/x", cwd=node.work, ok=False
     )
-    assert (pushed.code, "admin" in pushed.err) == (1, True)
+    assert pushed.code == 1
+    assert "admin" in pushed.err
     assert "incomplete" not in node.git("ls-remote", node.remote(BIG)).out
 
     node.git("push", node.remote(BIG), "main:refs/gitquorum/incomplete/restore/x", cwd=node.work)
@@ -111,10 +115,12 @@ def test_a_backup_lists_large_files_that_were_never_uploaded(node, monkeypatch):
 
     monkeypatch.setattr(backing_up, "unlisted_pointers", noting)
     push_file(node, "readme", b"text")
-    assert (lacking(), lacking()) == ([], [])
+    assert lacking() == []
+    assert lacking() == []
     push_file(node, "logo.psd", pointer(b"logo"), "refs/tags/old")
     wanted = {"repository": BIG, "sha256": sha256(b"logo").hexdigest(), "path": "logo.psd", "reason": "never uploaded"}
-    assert (lacking(), lacking()) == ([wanted], [wanted])
+    assert lacking() == [wanted]
+    assert lacking() == [wanted]
     assert searched == [1, 0, 1, 2], "only a repository that lacks files is searched again"
     with monkeypatch.context() as without_git:
         without_git.setenv("PATH", "/nonexistent")

@@ -34,11 +34,9 @@ async def test_a_restore_suggests_a_working_command_if_a_name_is_taken(tmp_path,
                 await shell.run(f"repo {line.format(name)}")
 
         result = json.loads((await shell.run(f"restore '{folder}' --json", code=1)).out)
-        assert (result["failed"].keys(), result["restored"], result["existing"]) == (
-            LOSSES.keys(),
-            ["acme/moved"],
-            ["acme/kept"],
-        )
+        assert result["failed"].keys() == LOSSES.keys()
+        assert result["restored"] == ["acme/moved"]
+        assert result["existing"] == ["acme/kept"]
         assert "repo undelete --id acme/trashed" in result["failed"]["acme/trashed"]
         for name, reason in result["failed"].items():
             command = re.search("gitquorum (restore [^;]*)", reason)[1]
@@ -46,7 +44,8 @@ async def test_a_restore_suggests_a_working_command_if_a_name_is_taken(tmp_path,
             assert [await tip_of(shell, each, tmp_path) for each in (name, f"{name}-restored")] == ["", tips[name]]
         assert "1 already existed" in (await shell.run(command)).out
         records = (await shell.rest("GET", "/access")).body["records"]
-        assert (records["acme/erased-restored"], "acme/erased" in records) == ({"about": "acme/erased"}, False)
+        assert records["acme/erased-restored"] == {"about": "acme/erased"}
+        assert "acme/erased" not in records
 
         assert "in use" in (await shell.run(f"restore '{folder}' --only acme/erased --as acme/kept", code=1)).err
         for wrong in ("--as acme/new", "--only acme/erased --as new", "--only acme/erased --as gitquorum/access"):

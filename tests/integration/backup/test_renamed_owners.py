@@ -79,7 +79,9 @@ async def test_a_repository_returns_under_the_present_name_of_its_owner(tmp_path
             assert await names() == [f"{new}/Web"]
             assert (await op.shell.rest("GET", "/access")).body["records"][f"{new}/web"] == {"about": "The site"}
             again = await op.run("restore")
-            assert (again["restored"], again["existing"], again["left_out"]) == ([], [f"{new}/web"], [])
+            assert again["restored"] == []
+            assert again["existing"] == [f"{new}/web"]
+            assert again["left_out"] == []
 
         await op.shell.run("group rename acme corp")
         await op.run("restore", "--accounts")

@@ -82,7 +82,9 @@ async def test_lost_pushes_are_reported_protected_and_restored(tmp_path, capsys)
         assert await op.large_file("GET", "acme/behind-restored", b"large") == b"large"
         assert (await op.run("restore"))["failed"] == {}
         last = await op.run("backup", "--keep 1")
-        assert (last["only_copies"], last["removed"], last["last_copies"]) == ([], [1, 3], ["acme/erased"])
+        assert last["only_copies"] == []
+        assert last["removed"] == [1, 3]
+        assert last["last_copies"] == ["acme/erased"]
 
 
 async def test_a_loss_that_an_earlier_version_has_backed_up_over_is_found(tmp_path, capsys):
@@ -186,7 +188,8 @@ async def test_rights_that_a_rollback_has_lost_are_reported_and_written_back(tmp
         await op.follow(result)
         present = await records()
         assert present["root"]["tokens"].pop("newer"), "the caller is not locked out"
-        assert (present, await op.tip("acme/new")) == (saved, tip)
+        assert present == saved
+        assert await op.tip("acme/new") == tip
         assert (await op.shell.rest("GET", "/access", token=revoked)).status == 401
 
         await op.site.edit({"ada": {"disabled": True}})
@@ -238,7 +241,8 @@ async def test_a_renamed_repository_keeps_its_credentials_if_a_copy_gets_the_sav
         assert result["restored"] == ["acme/site"]
         await op.follow(result)
         present = await records()
-        assert (present["acme/web"], present["acme/site"]) == (credentials | about, about)
+        assert present["acme/web"] == credentials | about
+        assert present["acme/site"] == about
 
 
 async def test_a_suggested_name_is_not_one_that_the_same_restore_brings_back(tmp_path, capsys):

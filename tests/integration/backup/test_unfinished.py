@@ -92,7 +92,8 @@ def test_a_half_restored_repository_is_recognized_without_a_note(node, tmp_path,
     assert "acme/copy: all that its restore from backup 1 had not yet written at this backup" in copy["left_out"]
     node.do("DELETE", "/repos/acme/copy")
     result = restore(node.url, folder, Recorder())
-    assert (result["failed"], state_of_first(node)) == ({}, (node.saved[0][0], NAMES[0]))
+    assert result["failed"] == {}
+    assert state_of_first(node) == (node.saved[0][0], NAMES[0])
     restore(node.url, folder, Recorder(), number=1)
     assert backup(node.url, folder, 1, Recorder())["removed"] == [1, 3]
 

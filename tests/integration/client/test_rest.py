@@ -37,5 +37,6 @@ def test_an_answer_counts_and_the_connection_reopens_if_the_server_closes_it(bod
             for _ in range(2):
                 closed = server.submit(answer_and_close)
                 with connection.request("PUT", "/", {}, body) as response:
-                    assert (response.status, response.read()) == (413, b"no")
+                    assert response.status == 413
+                    assert response.read() == b"no"
                 closed.result()

@@ -184,7 +184,8 @@ def test_git_receives_the_secret_but_not_on_its_command_line(tmp_path: Path) -> 
         with acting_with(Own()), pytest.raises(CommandError, match="git ls-remote failed"):
             run_git(tmp_path, "ls-remote", f"{server.url}/a/b.git", node=server.url, headers={"X-One": "two"})
         (asked,) = server.asked
-    assert (asked.headers["Authorization"], asked.headers["X-One"]) == ("Bearer gqo_secret", "two")
+    assert asked.headers["Authorization"] == "Bearer gqo_secret"
+    assert asked.headers["X-One"] == "two"
 
 
 # ---------------------------------------------------------------- a shell
@@ -235,7 +236,9 @@ def test_the_first_account_is_created_once_by_an_operator(running: Home) -> None
 
     wishes = running.load().nodes[0].folder / "wishes"
     (path, wish, who), (tokens, *_) = map(json.loads, wishes.read_text().splitlines())
-    assert (path, wish, tokens) == ("/access", {"ada": {"kind": "user", "admin": True}}, "/tokens")
+    assert path == "/access"
+    assert wish == {"ada": {"kind": "user", "admin": True}}
+    assert tokens == "/tokens"
     assert who.startswith("Bearer gqo_")
     assert up(running, UpOptions(), Recorder())["account"] == "ada"
     assert len(wishes.read_text().splitlines()) == 2
@@ -284,7 +287,8 @@ def test_applying_the_git_settings_to_the_environment_is_idempotent(running: Hom
     environ = {"GIT_CONFIG_COUNT": "1", "GIT_CONFIG_KEY_0": "user.name", "GIT_CONFIG_VALUE_0": "Ada"}
     once = settings_environment(git_credentials.settings(running), environ)
     assert once["GIT_CONFIG_COUNT"] == "7"
-    assert (once["GIT_CONFIG_KEY_0"], once["GIT_CONFIG_VALUE_1"]) == ("user.name", "")
+    assert once["GIT_CONFIG_KEY_0"] == "user.name"
+    assert once["GIT_CONFIG_VALUE_1"] == ""
     assert settings_environment(git_credentials.settings(running), once) == once
 
 

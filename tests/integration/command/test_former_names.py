@@ -191,14 +191,16 @@ async def test_routes_and_pages_answer_alike_under_a_former_name(tmp_path, capsy
         for path in (*rest_paths(), *(each for each in github if "{org_id}" not in each), *git):
             former, present = [await ask(api.app, "GET", filled(path, each), headers=api.headers) for each in (FORMER, PRESENT)]
             if b"was renamed to" not in former.body and "/search" not in path:
-                assert (former.status, former.body) == (present.status, present.body), path
+                assert former.status == present.status, path
+                assert former.body == present.body, path
                 assert present.status < 300, path
 
         query = {"query": '{ repositoryOwner(login: "bob") { login } }'}
         assert (await api("POST", "/api/graphql", query)).json["data"] == {"repositoryOwner": {"login": "rob"}}
         rule = {"restrictions": {"users": ["bob"], "teams": ["qa"]}, "enforce_admins": True}
         limits = (await api("PUT", "branches/main/protection", rule)).json["restrictions"]
-        assert (limits["users"][0]["login"], limits["teams"][0]["slug"]) == ("rob", "testers")
+        assert limits["users"][0]["login"] == "rob"
+        assert limits["teams"][0]["slug"] == "testers"
         await api("DELETE", "collaborators/qa", status=404)
 
         browser = await here.account("boss", admin=True)

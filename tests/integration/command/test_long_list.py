@@ -86,13 +86,17 @@ async def test_every_interface_paginates_a_repository_list_stored_on_disk(tmp_pa
         await check_dataloss(SimpleNamespace(id=A, url=here.url(A), data=tmp_path / "nodes" / A), shell.token, access)
 
         second = json.loads((await shell.run(f"backup {tmp_path / 'backup'} --keep 1 --json")).out)
-        assert (second["repositories"], second["removed"]) == (len(NAMES) + 1, [1])
+        assert second["repositories"] == len(NAMES) + 1
+        assert second["removed"] == [1]
         tables = set(tmp_path.glob("backup/files/*/*.table"))
-        assert (len(first_tables), len(tables), tables & first_tables) == (2, 2, set())
+        assert len(first_tables) == 2
+        assert len(tables) == 2
+        assert tables & first_tables == set()
         await shell.run(f"backup verify {tmp_path / 'backup'}")
         await shell.run("repo delete acme/a --yes")
         restored = json.loads((await shell.run(f"restore {tmp_path / 'backup'} --json")).out)
-        assert (restored["restored"], restored["existing"]) == (["acme/a"], NAMES[1:])
+        assert restored["restored"] == ["acme/a"]
+        assert restored["existing"] == NAMES[1:]
         assert (await shell.rest("GET", "/repos/acme/a/refs")).body["refs"][0]["oid"] == tip
         await shell.run("repo undelete bob/gone", token=bob)
         verified = json.loads((await shell.run("verify --json")).out)
@@ -110,7 +114,9 @@ async def check_dataloss(node, token, access):
     with copied(node.data) as db:
         assert isinstance(dataloss._load(db, "gitquorum/access", node).register.refs, StoredRefs)
     assert list(dataloss._read_refs(node, ["gitquorum/access"])) == expected
-    assert (source.how, source.copies["acme/old"].name, source.copies["bob/gone"].state) == ("answers", "acme/new", "trash")
+    assert source.how == "answers"
+    assert source.copies["acme/old"].name == "acme/new"
+    assert source.copies["bob/gone"].state == "trash"
 
 
 async def check_lists(here, shell, bob, monkeypatch):
@@ -120,7 +126,8 @@ async def check_lists(here, shell, bob, monkeypatch):
         return [each["repo_id"] for each in (found["repositories"] if line == "trash" else found)], printed.err
 
     first, warning = await listed("list --owner ACME")
-    assert (first, warning.split()[-2:]) == (NAMES[:2], ["--after", "acme/b"])
+    assert first == NAMES[:2]
+    assert warning.split()[-2:] == ["--after", "acme/b"]
     assert await listed("list --owner acme --after acme/b") == (["acme/new"], "")
     await shell.run("repo list --owner a/b", code=2)
     assert "owner=acme" in (await shell.rest("GET", "/repos?owner=acme&limit=1")).link

@@ -94,4 +94,5 @@ async def test_maintenance_commands_contact_the_voters_of_the_repository(placed)
         here.cuts[node].set()
         await here.servers[node]
     lost = await dataloss(1)
-    assert (lost["version"], lost["certain"]) == (None, False)
+    assert lost["version"] is None
+    assert lost["certain"] is False

@@ -52,7 +52,8 @@ async def test_an_interrupted_rename_shows_in_doctor_and_keeps_everything_workin
         assert "not a group" in (await shell.run("group rename bob rob", code=3)).err
         assert not (await shell.rest("POST", "/-/owners/bob/rename", {"to": "rob"})).body["finished"]
         (found,) = await asyncio.to_thread(diagnose, shell)
-        assert (found.state, found.commands) == ("problem", ("gitquorum user rename bob rob",))
+        assert found.state == "problem"
+        assert found.commands == ("gitquorum user rename bob rob",)
         assert "write" in await browser.reads("/-/account")
         assert "renamed to rob" in (await shell.run(f"access import {exported} --yes", code=2)).err
         exported.write_text((await shell.run("access export")).out)

@@ -42,17 +42,19 @@ async def test_githubkit_accepts_the_ping_event_and_all_push_events(tmp_path, ca
 
         first = await here.create("acme/web", {"a": "1", "b": "1"})
         push = await event()
-        assert (push.created, push.after, push.head_commit.added) == (True, first, ["a", "b"])
-        assert (push.repository.full_name, push.repository.default_branch, push.repository.private) == (
-            "acme/web",
-            "main",
-            True,
-        )
+        assert push.created is True
+        assert push.after == first
+        assert push.head_commit.added == ["a", "b"]
+        assert push.repository.full_name == "acme/web"
+        assert push.repository.default_branch == "main"
+        assert push.repository.private is True
 
         empty = b"commit refs/heads/main\ncommitter <> 1 +0000\ndata 0\n"
         tip = await here.commit("acme/web", {"a": "2", "b": None, b"c\n\xff": ""}, "Two\n\nlines\n", more=empty)
         push = await event()
-        assert (push.before, push.forced, push.head_commit.id) == (first, False, tip)
+        assert push.before == first
+        assert push.forced is False
+        assert push.head_commit.id == tip
         assert [(each.message, each.added, each.modified, each.removed) for each in push.commits] == [
             ("Two\n\nlines", ["c\n\ufffd"], ["a"], ["b"]),
             ("", [], [], []),
@@ -63,12 +65,17 @@ async def test_githubkit_accepts_the_ping_event_and_all_push_events(tmp_path, ca
         await here.push("acme/web")
         tag = await event()
         blob = await event()
-        assert (tag.ref, tag.commits, tag.head_commit.id, blob.head_commit) == ("refs/tags/v1", [], first, None)
+        assert tag.ref == "refs/tags/v1"
+        assert tag.commits == []
+        assert tag.head_commit.id == first
+        assert blob.head_commit is None
 
         monkeypatch.setattr(commits, "COMMITS_MAX", 1)
         tip = await here.commit("acme/web", {"a": "3"}, onto=first, more=empty)
         push = await event()
-        assert (push.forced, push.commits, push.head_commit.id) == (True, [], tip)
+        assert push.forced is True
+        assert push.commits == []
+        assert push.head_commit.id == tip
 
         await push_to(
             here.service, RepositoryName("acme", "web"), [Command(tag.ref, tag.after, oid(0))], EMPTY_PACK, by=OPERATOR
@@ -92,7 +99,9 @@ async def test_a_github_webhook_receives_each_ref_change_once_after_an_outage(mo
         main = [each for each in bodies(world) if each["ref"] == "refs/heads/main"]
         assert [each["ref"] for each in bodies(world) if each not in main] == [f"refs/heads/b{number}" for number in range(8)]
         assert all(one["after"] == following["before"] for one, following in pairwise(main))
-        assert (len(main), main[-1]["after"], main[-1]["pusher"]["name"]) == (3, oid(8), "ada")
+        assert len(main) == 3
+        assert main[-1]["after"] == oid(8)
+        assert main[-1]["pusher"]["name"] == "ada"
 
 
 @simulated

@@ -48,13 +48,15 @@ def test_the_old_secret_is_valid_only_until_the_rotation_ends(tmp_path):
         assert listed.keys() == old.keys() | late.keys()
         assert listed["late"] == late["late"]
         assert all(accepts(*each) for each in (old | late).items())
-        assert (accepts("ci", listed["ci"]), accepts("hub", listed["hub"])) == (True, False)
+        assert accepts("ci", listed["ci"]) is True
+        assert accepts("hub", listed["hub"]) is False
         use(new.secret)
         assert all(accepts(*each) for each in listed.items())
         assert not any(accepts(*each) for each in old.items())
 
         statuses = {Mock(url=node.url): {"ready": True, "health": {"hook_key": new.fingerprint}}}
-        assert (accepts("own", "chosen"), hooks_run(statuses)) == (True, [])
+        assert accepts("own", "chosen") is True
+        assert hooks_run(statuses) == []
         use(new_key("hook").secret)
         (found,) = hooks_run(statuses)
         assert all(words in found.detail for words in ("cannot decrypt", "of own (*)"))

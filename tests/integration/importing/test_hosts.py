@@ -160,7 +160,8 @@ def test_a_long_lasting_rate_limit_is_an_error(host: Server, after: str, request
     host.answer("GET /", 429, {}, **{"Retry-After": after})
     with pytest.raises(CommandError, match="try again later") as raised:
         SourceApi("", Recorder(), Waits()).get(host.url)
-    assert (raised.value.code, len(host.asked)) == (Exit.UNAVAILABLE, requests)
+    assert raised.value.code == Exit.UNAVAILABLE
+    assert len(host.asked) == requests
 
 
 @pytest.mark.parametrize(
@@ -188,7 +189,8 @@ def test_github_com_is_queried_at_its_separate_api_host(url: str) -> None:
 def test_a_url_without_an_owner_is_refused_and_not_echoed_in_the_error(url: str) -> None:
     with pytest.raises(CommandError, match="of an owner") as raised:
         hosts_for(url)
-    assert (raised.value.code, "secret" in str(raised.value)) == (Exit.USAGE, False)
+    assert raised.value.code == Exit.USAGE
+    assert "secret" not in str(raised.value)
 
 
 def test_an_import_plan_refuses_invalid_or_colliding_names() -> None:

@@ -52,9 +52,12 @@ def test_branches_tags_notes_and_default_branch_are_imported_in_one_change(node:
         for ref in ("refs/heads/develop", "refs/heads/topic", "refs/tags/v1", "refs/tags/light", "refs/notes/commits")
     }
     assert node.refs("team/web") == wanted
-    assert (result["heads"], result["tags"], result["notes"]) == (2, 2, 1)
+    assert result["heads"] == 2
+    assert result["tags"] == 2
+    assert result["notes"] == 1
     shown = get(address(node), "/repos/team/web").body
-    assert (shown["head"], shown["version"]) == ("refs/heads/develop", 2)
+    assert shown["head"] == "refs/heads/develop"
+    assert shown["version"] == 2
     node.git("clone", "--quiet", node.url("team/web"), "copy")
     assert node.git("branch", "--show-current", cwd=node.folder / "copy").out.strip() == "develop"
 

@@ -67,7 +67,8 @@ def test_large_files_are_imported_despite_misleading_lfs_settings(node, old, tmp
     (tmp_path / "config").write_text(f"[lfs]\nfetchexclude = *\nskipdownloaderrors = true\nstorage = {tmp_path}/elsewhere\n")
     monkeypatch.setenv("GIT_CONFIG_GLOBAL", str(tmp_path / "config"))
     result = import_(node.address, old, "team/new", output := Recorder())
-    assert (result["large_files"], get(node.address, "/repos/team/new").body["large_files"]) == (1, 1)
+    assert result["large_files"] == 1
+    assert get(node.address, "/repos/team/new").body["large_files"] == 1
     assert output.said[-1].startswith(".lfsconfig on refs/heads/main")
     assert "git config --file .lfsconfig --unset-all lfs.url" in output.said[-1]
 
@@ -84,7 +85,8 @@ def test_a_missing_large_file_does_not_prevent_copying_the_other_files(node, tmp
     lost = commit_large(node, path, b"lost", lost=True)
     commit_large(node, path, b"last")
     result = import_(node.address, str(path), "team/lost", Recorder(), update=True, missing_files=True)
-    assert (result["uploaded"], result["missing_files"]) == (1, [f"{lost} art.bin"])
+    assert result["uploaded"] == 1
+    assert result["missing_files"] == [f"{lost} art.bin"]
     with pytest.raises(CommandError, match=lost):
         import_(node.address, str(path), "team/lost", Recorder(), update=True)
 

@@ -18,7 +18,8 @@ def test_the_digest_of_a_source_url_ignores_its_protocol_and_credentials():
     assert len({source_digest(each) for each in same}) == 1
     assert len({source_digest(each) for each in (*same, *others)}) == 1 + len(others)
     assert source_digest("file:///srv/Web/.git") == source_digest("/srv/Web")
-    assert (source_in(f"ada {creation_key(same[0])}"), source_in("ada secret")) == (source_digest(same[0]), None)
+    assert source_in(f"ada {creation_key(same[0])}") == source_digest(same[0])
+    assert source_in("ada secret") is None
 
 
 def test_an_import_cannot_be_updated_or_resumed_from_an_unrelated_source(tmp_path, monkeypatch):

@@ -171,7 +171,8 @@ async def test_a_wiki_with_pages_becomes_a_repository_that_is_no_more_visible(tm
         wikis = {name: result for name, result in (await move.run(code=1)).items() if name.endswith(".wiki")}
         assert wikis == {"open.wiki": "imported", "members.wiki": "imported", "denied.wiki": "failed"}
         records = await move.records()
-        assert (records["acme/open.wiki"].get("public"), records["acme/members.wiki"].get("public")) == (True, None)
+        assert records["acme/open.wiki"].get("public") is True
+        assert records["acme/members.wiki"].get("public") is None
         wiki.commit("page")
         assert (await move.run("--update --exclude denied.wiki"))["open.wiki"] == "updated"
 

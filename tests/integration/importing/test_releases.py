@@ -78,8 +78,10 @@ async def test_releases_arrive_with_their_dates_authors_and_files_and_follow_the
         here = await hub.here()
         validate("Release", list(here.values()))
         assert [here["v1"][key] for key in ("created_at", "published_at", "body")] == [CREATED, PUBLISHED, "Notes"]
-        assert (here["v1"]["author"]["login"], here["v1"]["assets"][0]["uploader"]["login"]) == ("mona", "ci")
-        assert (here["v3"]["draft"], here["v3"]["prerelease"]) == (True, True)
+        assert here["v1"]["author"]["login"] == "mona"
+        assert here["v1"]["assets"][0]["uploader"]["login"] == "ci"
+        assert here["v3"]["draft"] is True
+        assert here["v3"]["prerelease"] is True
         assert (await hub.api.get("releases/latest"))["tag_name"] == "v1"
         assert {each["name"] for each in await hub.api.get("tags")} == {"v1", "v2"}
         assert await hub.files() == {"v1/app": b"one", "v1/my.app": b"odd", "v3/app": b"three"}
@@ -96,10 +98,12 @@ async def test_releases_arrive_with_their_dates_authors_and_files_and_follow_the
         hub.releases.remove(two)
         move.answer("web", "/releases/latest", draft)
         assert await move.run("--update") == {"web": "updated"}
-        assert ((await hub.here())["v1"]["body"], (await hub.api.get("releases/latest"))["tag_name"]) == ("Better", "v3.0")
+        assert (await hub.here())["v1"]["body"] == "Better"
+        assert (await hub.api.get("releases/latest"))["tag_name"] == "v3.0"
         assert await hub.files() == {"v1/app": b"uno", "v1/my.app": b"odd", "v3.0/app": b"three"}
         compared = move.found["web"]["comparison"]
-        assert (compared["releases"]["only_here"], compared["release_files"]["only_here"]) == (["v2"], ["v1/my.app"])
+        assert compared["releases"]["only_here"] == ["v2"]
+        assert compared["release_files"]["only_here"] == ["v1/my.app"]
 
         version = await hub.version()
         shown = await move.shell.run(f"repo import --all {move.host.url}/acme --update --prune --dry-run --json")
@@ -108,7 +112,8 @@ async def test_releases_arrive_with_their_dates_authors_and_files_and_follow_the
         assert await hub.version() == version
 
         assert await move.run("--update --prune") == {"web": "updated"}
-        assert ((await hub.here()).keys(), len(await hub.files())) == ({"v1", "v3.0", "tagless"}, 2)
+        assert (await hub.here()).keys() == {"v1", "v3.0", "tagless"}
+        assert len(await hub.files()) == 2
         assert (await move.records())[WEB] == {"archived": True}
 
 
@@ -128,7 +133,8 @@ async def test_only_pruning_overwrites_what_was_made_or_edited_here(tmp_path, ca
         hub.releases.remove(draft)
         version = await hub.version()
         assert await move.run("--update", code=1) == {"web": "differs"}
-        assert (move.found["web"]["problem"].split()[-3:], await hub.version()) == (["v1", "v1/app", "v2"], version)
+        assert move.found["web"]["problem"].split()[-3:] == ["v1", "v1/app", "v2"]
+        assert await hub.version() == version
 
         assert await move.run("--update --prune") == {"web": "updated"}
         bodies = {tag: each["body"] for tag, each in (await hub.here()).items()}
@@ -194,7 +200,8 @@ async def test_at_level_3_releases_arrive_without_origins_and_pruning_adds_them_
         levels.current = replace(levels.current, active=3)
         await move.run()
         assert await move.run("--update") == {"web": "unchanged"}
-        assert ("imported" in (await hub.here())["v1"], await hub.files()) == (False, {"v1/app": b"one"})
+        assert "imported" not in (await hub.here())["v1"]
+        assert await hub.files() == {"v1/app": b"one"}
         await hub.api("POST", "releases", {"tag_name": "v2", "imported": {"id": "1", "version": "1"}}, 422)
         levels.current = replace(levels.current, active=4)
         await move.run("--update --prune")
@@ -245,7 +252,8 @@ async def test_only_links_to_the_files_of_the_same_gitlab_project_are_fetched(tm
                 assert await hub.files() == {"v1/app.zip": content, "v1/log": b"log", "v1/manual.pdf": b"manual"}
         copied = (await hub.here())["v1"]
         assert all(f"(<{url}>)" in copied["body"] for url in kept)
-        assert (copied["published_at"], move.result["left_behind"]["linked_files"]["count"]) == (PUBLISHED, 4)
+        assert copied["published_at"] == PUBLISHED
+        assert move.result["left_behind"]["linked_files"]["count"] == 4
         assert not other.asked
         assert not any("variables" in each.path or "/8/" in each.path for each in move.host.asked)
         assert not (await move.records()).get(WEB, {}).get("public")

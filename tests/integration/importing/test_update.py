@@ -71,7 +71,9 @@ def test_an_update_overwrites_diverged_branches_only_with_the_prune_option(node,
     monkeypatch.setattr(ref_batches, "push", push)
     with pytest.raises(CommandError, match=r"in 1 ref.*--prune:\n  refs/heads/main") as diverged:
         update()
-    assert (diverged.value.code, counts) == (Exit.FAILED, [3]), "one commit with its tree and its file"
+    # One commit with its tree and its file.
+    assert diverged.value.code == Exit.FAILED
+    assert counts == [3]
     assert refs_of(node.url, "team/web").items() >= {MAIN: ours, "refs/heads/mine": ours, "refs/heads/next": theirs}.items()
     assert get(node.url, "/repos/team/web").body["head"] == "refs/heads/next"
 
@@ -79,7 +81,10 @@ def test_an_update_overwrites_diverged_branches_only_with_the_prune_option(node,
     losses = update(prune=True, dry_run=True)["losses"]["team/web"]
     assert losses == [f"deletes refs/heads/mine ({ours[:10]})", f"overwrites {MAIN} ({ours[:10]})"]
     result = update(prune=True)
-    assert (result["written"], result["deleted"], result["differing"], result["only_here"]) == (2, 1, [], [])
+    assert result["written"] == 2
+    assert result["deleted"] == 1
+    assert result["differing"] == []
+    assert result["only_here"] == []
     assert refs_of(node.url, "team/web")["refs/heads/next"] == newest
 
 

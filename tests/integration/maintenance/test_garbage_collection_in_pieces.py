@@ -62,7 +62,9 @@ async def test_a_sweep_keeps_its_finished_pieces_after_a_restart(tmp_path: Path)
             await asyncio.wait_for(rewritten.wait(), 60)
             halfway = await cluster.read(A)
             pieces = halfway.needs(halfway.marked).packs
-            assert (len(pieces), pieces[0], bool(halfway.marked_packs)) == (2, clean, True)
+            assert len(pieces) == 2
+            assert pieces[0] == clean
+            assert halfway.marked_packs
             meanwhile = history(1, b"pushed meanwhile\n", main[-1])
             await push(cluster, A, TOPIC, None, meanwhile)
             await cluster[A].release().stop()

@@ -261,7 +261,10 @@ def test_a_repack_appears_in_the_audit_but_not_in_events_or_data_loss_reports() 
     change = replacing(nothing(), joined, first, second)
     span = events.Movement(0, 1)
     span.apply(change, lambda ref: True)
-    assert (span.is_event, span.exists, span.pushes, span.by) == (False, True, 0, set())
+    assert span.is_event is False
+    assert span.exists is True
+    assert span.pushes == 0
+    assert span.by == set()
     assert dataloss._moved(change) == ()
     assert [(row["what"], row["change"]) for row in audit._of_request(change, change.requests[0])] == [("packs", "2 joined")]
 

@@ -144,6 +144,7 @@ async def test_a_deletion_is_synced_before_the_journal_records_it(tmp_path: Path
         monkeypatch.setattr("node.storage.git.write_tracker.fsync", synced.append)
         assert await node.delete()
         await node.settle()
-        assert (folder.exists(), synced) == (False, [str(folder.parent)])
+        assert not folder.exists()
+        assert synced == [str(folder.parent)]
     finally:
         await node.stop()

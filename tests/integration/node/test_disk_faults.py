@@ -53,7 +53,9 @@ async def test_a_node_stops_voting_and_reports_the_error_after_a_failed_fsync() 
         await cluster.settle(SYNCED_S)
         cluster[B].store.failures.clear()
         state = cluster[B].service.status.state()
-        assert (state.ready, state.write_ready, state.failed) == (False, False, True)
+        assert state.ready is False
+        assert state.write_ready is False
+        assert state.failed is True
         assert state.problem.startswith("disk failed: ")
         assert "Input/output error" in state.problem
         outcome = await cluster.push(A, 2, 1, content=b"y")
@@ -132,7 +134,8 @@ async def test_a_full_disk_never_causes_a_replica_to_be_set_aside() -> None:
         await cluster.push(A, 1, content=b"x")
         await cluster.settle(120)
         replica = await cluster[C].replica()
-        assert (replica.aside, replica.applied) == (None, 1)
+        assert replica.aside is None
+        assert replica.applied == 1
         cluster[C].store.failures.clear()
         await cluster.settle(10)
         assert replica.applied == 2
@@ -147,7 +150,9 @@ async def test_repositories_can_be_deleted_but_not_created_when_disk_space_is_lo
         with pytest.raises(DiskFull):
             await cluster.push(A, 1, content=b"x")
         outcome = await cluster.create(A, RepositoryName("alice", "other"))
-        assert (outcome.kind, outcome.sent, outcome.code) == (ABORTED, False, Reason.DISK_FULL)
+        assert outcome.kind == ABORTED
+        assert outcome.sent is False
+        assert outcome.code == Reason.DISK_FULL
         assert all(words in outcome.reason for words in (" 0 MiB", "256 MiB", "free_bytes_min"))
         assert not cluster[A].service.status.state().write_ready
         assert cluster[A].service.status.state().ready

@@ -185,7 +185,8 @@ def test_doctor_compares_the_machine_reports_of_all_nodes() -> None:
         ("note", "node-3"),
     ]
     (differing,) = settings.same_program(said)
-    assert (differing.state, differing.detail) == ("problem", "node-1, node-3: 3f2a; node-2: none")
+    assert differing.state == "problem"
+    assert differing.detail == "node-1, node-3: 3f2a; node-2: none"
     assert [found.state for found in settings.same_program({places[0]: answers[0]})] == ["ok"]
     assert not settings.same_program({places[1]: answers[1]})
 
@@ -221,4 +222,5 @@ def test_doctor_finds_the_process_that_holds_a_port(home: Home) -> None:
     with socket.create_server(("127.0.0.1", 0)) as listener:
         place = home.local_node("node-1", listener.getsockname()[1])
         (finding,) = running.ports_free([place])
-    assert (finding.state, finding.fix) == ("problem", f"kill {os.getpid()}")
+    assert finding.state == "problem"
+    assert finding.fix == f"kill {os.getpid()}"

@@ -45,7 +45,9 @@ async def test_a_backlog_is_transferred_in_pieces_and_resumes_after_an_interrupt
                 commits = [await bob.commit(file, os.urandom(35_000).hex()) for file in "abc"]
                 await bob.push()
             assert (await w.equal())[MAIN] == commits[-1]
-        assert (stored, heads, name in w.register().files) == (commits[:2], {before}, True)
+        assert stored == commits[:2]
+        assert heads == {before}
+        assert name in w.register().files
         assert max(each.pack.size_bytes for each in w.register().packs.values()) <= 50_000
         assert w.register().pack_bytes < 3 * 50_000
 

@@ -47,7 +47,8 @@ async def test_conflicting_pushes_made_during_a_partition_can_be_merged(tmp_path
         assert "not reachable from this node" in (await shell.run(f"repo outposts {WEB}")).out
 
         readings = gauges(w)
-        assert (readings["outpost_unsent_refs"], readings["outpost_unsent_seconds"] > 0) == (2, True)
+        assert readings["outpost_unsent_refs"] == 2
+        assert readings["outpost_unsent_seconds"] > 0
 
         w.heal()
         kept = f"refs/conflicts/eu/heads/main/{theirs[:10]}"
@@ -92,13 +93,18 @@ async def test_rest_responses_name_the_outpost_that_served_the_request(tmp_path,
         near = w.leader()
         commit = json.dumps({"message": "Work", "files": [{"path": "a", "content": "a"}]}).encode()
         made = await w.call(near, "POST", f"/repos/{WEB}/commits", commit)
-        assert (made.status, made.json["outcome"], made.json["outpost"], made.json["repo_id"]) == (201, "outpost", "eu", WEB)
-        assert (made.headers["x-gitquorum-outpost"], "x-gitquorum-version" in made.headers) == ("eu", False)
+        assert made.status == 201
+        assert made.json["outcome"] == "outpost"
+        assert made.json["outpost"] == "eu"
+        assert made.json["repo_id"] == WEB
+        assert made.headers["x-gitquorum-outpost"] == "eu"
+        assert "x-gitquorum-version" not in made.headers
         assert (await w.call(A, "GET", f"/transactions/{made.json['transaction_id']}")).json["outcome"] == "outpost"
         assert await w.equal() == {MAIN: made.json["commit"]}
         for path in (f"/repos/{WEB}/refs", f"/api/v3/repos/{WEB}/git/matching-refs"):
             shown = await w.call(near, "GET", path)
-            assert (shown.headers["x-gitquorum-outpost"], b"refs/home" in shown.body) == ("eu", False)
+            assert shown.headers["x-gitquorum-outpost"] == "eu"
+            assert b"refs/home" not in shown.body
             for asked in ({"X_Gitquorum_Consistency": "linearizable"}, {"X_Gitquorum_Min_Version": "1"}):
                 assert "x-gitquorum-version" in (await w.call(near, "GET", path, **asked)).headers
         assert (await w.call(near, "GET", f"/repos/{w.outpost().id}/refs")).status == 404
@@ -109,7 +115,8 @@ async def test_rest_responses_name_the_outpost_that_served_the_request(tmp_path,
         await shell.run(f"repo rename {WEB} acme/shop")
         await w.cluster[near].service.access.refresh()
         made = await w.call(near, "POST", "/repos/acme/shop/commits", commit.replace(b'"a"', b'"b"'), who="bob")
-        assert (made.json["outcome"], await w.equal()) == ("outpost", {MAIN: made.json["commit"]})
+        assert made.json["outcome"] == "outpost"
+        assert await w.equal() == {MAIN: made.json["commit"]}
 
 
 @pytest.mark.slow

@@ -60,7 +60,8 @@ async def test_doctor_reports_a_stuck_backlog_until_the_cause_is_fixed(tmp_path)
         assert [each.state for each in await findings(w)] == ["note"]
         with patch.object(outposts, "FAILING_S", 0.1):
             (found,) = await findings(w)
-        assert (found.state, "has not been reconciled" in found.detail) == ("problem", True)
+        assert found.state == "problem"
+        assert "has not been reconciled" in found.detail
         program.chmod(0o755)
         assert (await w.equal())[MAIN] == tip
         assert [each.state for each in await findings(w)] == ["ok"]
@@ -71,7 +72,8 @@ async def test_doctor_reports_a_stuck_backlog_until_the_cause_is_fixed(tmp_path)
             await ada.push(), await bob.push()
         await w.wait_for(lambda: report(w).conflicts and not report(w).problem)
         (found,) = await findings(w)
-        assert (found.state, found.fix.endswith(f"gitquorum repo conflicts {WEB}")) == ("problem", True)
+        assert found.state == "problem"
+        assert found.fix.endswith(f"gitquorum repo conflicts {WEB}")
 
 
 async def test_the_suggested_command_unblocks_a_removal_after_a_region_is_lost(tmp_path, capsys):
@@ -88,13 +90,16 @@ async def test_the_suggested_command_unblocks_a_removal_after_a_region_is_lost(t
         await home.names.delete(await resolved(w), by=OPERATOR, key=None)
         await w.site.create(WEB)
         (found,) = await findings(w)
-        assert (found.state, "restore the link" in found.fix, "accept-loss" in found.fix) == ("problem", True, False)
+        assert found.state == "problem"
+        assert "restore the link" in found.fix
+        assert "accept-loss" not in found.fix
 
         await home.nodes.update("operator", near, NodeUpdate(draining=True))
         own = w.cluster[A].runtime.cluster.outposts.own
         await w.wait_for(lambda: key in own and own[key].problem == Reason.VOTERS_UNREACHABLE.sentence())
         (found,) = await findings(w, [A])
-        assert (found.state, f"the removal of {WEB}@eu waits" in found.detail) == ("problem", True)
+        assert found.state == "problem"
+        assert f"the removal of {WEB}@eu waits" in found.detail
         command = found.fix.partition("gitquorum ")[2]
         assert shlex.split(command)[2] == key
         shell = Terminal(w.site.url(A), w.tokens["ada"], tmp_path, capsys)
@@ -102,7 +107,8 @@ async def test_the_suggested_command_unblocks_a_removal_after_a_region_is_lost(t
         await shell.run(command, code=1)
         await shell.run(command.replace("--no-outpost eu", "--no-outpost us"), token=operator, code=2)
         await shell.run(command, token=operator)
-        assert (await findings(w, [A]), w.lists.get(key).state) == ([], "abandoned")
+        assert await findings(w, [A]) == []
+        assert w.lists.get(key).state == "abandoned"
 
 
 def operator_secret(w):
@@ -112,4 +118,5 @@ def operator_secret(w):
 def test_doctor_suggests_raising_the_pack_limit_if_a_region_runs_an_older_release():
     shown = dict.fromkeys(("unsent_refs", "conflicts"), 0) | {"repo_id": WEB, "region": "eu", "problem": "too large"}
     (found,) = outposts._findings(shown | {"pack_bytes_needed": 5000}, "active", [])
-    assert (found.state, "set pack_bytes_max = 5000 on the nodes of eu" in found.fix) == ("problem", True)
+    assert found.state == "problem"
+    assert "set pack_bytes_max = 5000 on the nodes of eu" in found.fix

@@ -119,7 +119,8 @@ async def test_the_manual_policy_blocks_pushes_to_a_branch_until_its_conflict_is
             theirs = await bob.commit("eu")
             await ada.push(), await bob.push()
         await w.wait_for(lambda: kept("main", theirs) in w.refs("eu") and w.idle())
-        assert (w.refs()[MAIN], w.refs("eu")[MAIN]) == (ours, theirs)
+        assert w.refs()[MAIN] == ours
+        assert w.refs("eu")[MAIN] == theirs
         await bob.commit("more")
         assert f"merge or delete {kept('main', theirs)}" in await bob.push(ok=False)
         shell = Terminal(w.site.url(w.leader()), w.tokens["bob"], tmp_path, capsys)
@@ -164,7 +165,8 @@ async def test_home_and_outpost_converge_despite_ref_name_clashes_and_a_lost_rep
             **dict.fromkeys((*many, "refs/heads/x/y", kept("a/b", theirs), f"refs/conflicts/eu/conflicts/{theirs}"), theirs),
             f"refs/conflicts/eu/tags/v1/{tag[:10]}": tag,
         }
-        assert (lost[0].kind, w.register("eu").head) == (OutcomeKind.COMMITTED, "refs/heads/trunk")
+        assert lost[0].kind == OutcomeKind.COMMITTED
+        assert w.register("eu").head == "refs/heads/trunk"
 
 
 async def test_a_ref_refused_by_the_home_region_does_not_delay_other_refs(tmp_path):
@@ -199,7 +201,8 @@ async def test_an_outpost_serves_reads_from_its_local_copy(tmp_path):
         with w.paused():
             await ada.push("main:new")
             near = await w.call(w.leader(), "GET", refs)
-            assert (len(near.json["refs"]), near.headers["x-gitquorum-consistency"]) == (1, "local")
+            assert len(near.json["refs"]) == 1
+            assert near.headers["x-gitquorum-consistency"] == "local"
             assert len((await w.call(w.leader(), "GET", refs, X_Gitquorum_Consistency="bounded=1")).json["refs"]) == 2
             assert (await w.call(w.leader(), "GET", f"/api/v3/repos/{WEB}/git/ref/home/3/heads/main")).status == 404
             await bob.commit("random", os.urandom(20_000).hex())
@@ -251,11 +254,13 @@ async def test_an_outpost_sends_all_its_pushes_home_before_it_is_removed(tmp_pat
 
             with patch.object(w.cluster[near].runtime.cluster.catalog, "confirm", lagging):
                 late = await push_to(service, routed, [Command("refs/heads/late", ZERO_OID, tip)], EMPTY_PACK, by=OPERATOR)
-            assert (late.kind, w.outpost().state) == (OutcomeKind.REJECTED, "removing")
+            assert late.kind == OutcomeKind.REJECTED
+            assert w.outpost().state == "removing"
             await home.names.undelete(WEB, None, by=OPERATOR)
             await service.access.refresh()
             with pytest.raises(ReadUnavailable, match="is being removed"):
                 await w.cluster[near].runtime.cluster.catalog.confirm(routed)
         await w.wait_for(lambda: w.lists.get(key).state == "erased")
-        assert (w.refs(), w.lists.get(WEB).outposts) == ({MAIN: w.first, "refs/heads/topic": tip}, ())
+        assert w.refs() == {MAIN: w.first, "refs/heads/topic": tip}
+        assert w.lists.get(WEB).outposts == ()
         assert not replicas(w.cluster[near].runtime).peek(key).register.exists

@@ -60,7 +60,8 @@ async def test_the_unsent_pushes_of_a_lost_outpost_are_kept(tmp_path, capsys, ho
         if home == "refusing":
             with patch.object(Carrier, "push", side_effect=PackRefused("too large")):
                 name = json.loads((await shell.run(f"repo recover --id {outpost} --accept-loss --json")).out)["kept_in"]
-            assert (await refs_of(shell, name), await refs_of(shell, WEB)) == ({MAIN: unsent}, {MAIN: w.first})
+            assert await refs_of(shell, name) == {MAIN: unsent}
+            assert await refs_of(shell, WEB) == {MAIN: w.first}
         else:
             await shell.run("repo recover --all --accept-loss")
             if home == "trash":
@@ -101,5 +102,6 @@ async def test_a_repository_is_recovered_together_with_its_outpost(tmp_path, cap
         new_id = w.cluster[far].runtime.cluster.catalog.id_of(WEB)
         wanted = {MAIN if copy_is_left else f"refs/conflicts/eu/heads/main/{sent[:10]}": sent, "refs/heads/topic": unsent}
         await w.wait_for(lambda: refs(new_id).items() >= wanted.items() and refs(new_id) == refs(outpost))
-        assert (new_id != WEB, refs(new_id)) == (True, wanted)
+        assert new_id != WEB
+        assert refs(new_id) == wanted
         await remove(w, dead, far)

@@ -132,7 +132,8 @@ async def test_a_wrong_clock_is_reported_in_health_in_metrics_and_by_doctor(days
         assert skews == {A: 0, B: 0, C: days * 86_400}
         assert [each.value for each in cluster[C].runtime.readings() if each.name == "clock_skew_seconds"] == [skews[C]]
     (check,) = clocks_agree({ClusterNode(node, 0, Path()): {"health": {"clock_skew_s": skews[node]}} for node in skews})
-    assert (check.state, check.detail) == ("problem", f"the clock of {C} is {said} its peers")
+    assert check.state == "problem"
+    assert check.detail == f"the clock of {C} is {said} its peers"
 
 
 async def test_a_jump_of_the_clock_does_not_shorten_the_grace_period_of_obsolete_packs(tmp_path, monkeypatch):

@@ -41,7 +41,8 @@ async def test_a_large_pack_reaches_a_quorum_before_the_change_is_prepared() -> 
         cluster.network.rule = rule
         lines: list[str] = []
         outcome = await cluster.push(A, 1, content=BIG, progress=lines.append)
-        assert (outcome.kind, outcome.confirmed) == (COMMITTED, 3)
+        assert outcome.kind == COMMITTED
+        assert outcome.confirmed == 3
         assert order == ["Stage", "Stage", "Prepare", "Prepare"]
         assert lines == ["gitquorum: staging 2.0 MB on node-2, node-3"]
 
@@ -106,7 +107,8 @@ async def test_a_large_push_sends_nothing_if_no_quorum_is_reachable() -> None:
         await cluster.settle(1)
         cluster.network.sent.clear()
         outcome = await cluster.push(A, 1, content=BIG)
-        assert (outcome.kind, outcome.sent) == (ABORTED, False)
+        assert outcome.kind == ABORTED
+        assert outcome.sent is False
         assert outcome.code is Reason.NO_QUORUM
         assert not cluster.network.sent[A, "Stage"]
 
@@ -117,7 +119,8 @@ async def test_a_stale_large_push_is_neither_sent_nor_kept() -> None:
         await cluster.push(A, 1, content=BIG)
         cluster.network.sent.clear()
         outcome = await cluster.push(A, 2, content=BIG + b"2")
-        assert (outcome.kind, outcome.sent) == (OutcomeKind.REJECTED, False)
+        assert outcome.kind == OutcomeKind.REJECTED
+        assert outcome.sent is False
         assert outcome.code_of(MAIN) is Reason.REF_EXISTS
         assert not cluster.network.sent[A, "Stage"]
         assert pack_of(BIG + b"2")[0].sha256 not in cluster[A].store.staged, "not even here"
@@ -182,7 +185,8 @@ async def test_a_voter_rejects_the_change_promptly_if_its_store_fails(method: st
     async with one_repository() as cluster:
         cluster[B].store.failures[method] = Busy("too many small packs")
         outcome = await cluster.push(A, 1, content=b"x")
-        assert (outcome.kind, outcome.confirmed) == (COMMITTED, 2)
+        assert outcome.kind == COMMITTED
+        assert outcome.confirmed == 2
         assert not unanswered(await cluster[B].replica())
         cluster[B].store.failures.clear()
         await cluster.settle()
@@ -195,7 +199,8 @@ async def test_the_state_machine_does_not_hang_after_an_unexpected_store_error()
     async with one_repository() as cluster:
         cluster[B].store.failures["stage_inline"] = ZeroDivisionError("a bug")
         outcome = await cluster.push(A, 1, content=b"x")
-        assert (outcome.kind, outcome.confirmed) == (COMMITTED, 2)
+        assert outcome.kind == COMMITTED
+        assert outcome.confirmed == 2
         assert not unanswered(await cluster[B].replica())
         cluster[B].store.failures.clear()
         await cluster.settle(10)

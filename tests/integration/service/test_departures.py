@@ -96,7 +96,8 @@ async def test_the_command_rest_and_the_page_show_the_same_and_change_nothing(wo
 
         monkeypatch.setattr(departures, "EXAMINED_MAX", 1)
         paged = (await ran(shell, "user disable bob --dry-run"))["effects"]
-        assert (by_fate(paged), world.service.access.state) == (BOBS, before)
+        assert by_fate(paged) == BOBS
+        assert world.service.access.state == before
 
         for line, code in (
             ("user remove nobody --yes", 3),
@@ -141,8 +142,10 @@ async def test_a_removed_name_is_hidden_and_cleaned_up_and_doctor_settles_the_re
         await until(lambda: access.state.members("solo") == {"root": "admin"})
         await until(lambda: access.state.named(WEB.key).protect["refs/heads/release"].push == ("root",))
         now = access.state
-        assert (set(now.named(WEB.key).tokens), now.named(WEB.key).keys) == ({"write"}, {})
-        assert (now.hook("hook:owned").by, now.hook("hook:mine")) == ("root", None)
+        assert set(now.named(WEB.key).tokens) == {"write"}
+        assert now.named(WEB.key).keys == {}
+        assert now.hook("hook:owned").by == "root"
+        assert now.hook("hook:mine") is None
         assert now.named("bob/notes").grants == {"root": "admin"}
         assert not (await world.service.reads.read(WEB, Consistency.LINEARIZABLE)).locks
         assert await doctor(shell) == []
@@ -153,7 +156,8 @@ async def test_a_handover_on_the_page_needs_the_token_and_keeps_credentials_work
     path = "/-/admin/accounts/bob"
     form = {"do": "disable", "sure": "yes", "successor": "ada"}
     asked = await root.post(path, form)
-    assert (asked.status, asked.body.count(b'name="successor"')) == (403, 1)
+    assert asked.status == 403
+    assert asked.body.count(b'name="successor"') == 1
     assert not world.service.access.state.user("bob").disabled
     assert (await root.post(path, form | {"token": root.token})).status == 303
     await world.service.access.try_refresh()
@@ -181,11 +185,9 @@ async def test_removing_a_group_shows_what_its_members_lose(world, capsys):
         }
         await world.service.access.try_refresh()
         now = world.service.access.state
-        assert (now.record("acme"), now.named(WEB.key).grants, now.hook("hook:old").owned) == (
-            Removed(),
-            {"ada": "admin"},
-            True,
-        )
+        assert now.record("acme") == Removed()
+        assert now.named(WEB.key).grants == {"ada": "admin"}
+        assert now.hook("hook:old").owned is True
 
 
 @pytest.mark.parametrize("fails", [False, True])
@@ -250,7 +252,8 @@ async def test_a_dry_run_of_a_patch_lists_its_changes_and_writes_nothing(world, 
         patch = {"acme/web": {"public": True, "grants": {"bob": None}}}
         before = world.service.access.state
         planned = (await shell.rest("PATCH", "/access?dry_run=true", patch)).body
-        assert (planned["changed"], world.service.access.state) == (False, before)
+        assert planned["changed"] is False
+        assert world.service.access.state == before
         assert places(planned["changes"]) == {("acme/web", "public", ""), ("acme/web", "grants", "bob")}
         assert (await shell.rest("PATCH", "/access", patch)).body["changes"] == planned["changes"]
         assert (await shell.rest("PATCH", "/access?dry_run=true", {"acme/none": {"public": True}})).status == 404

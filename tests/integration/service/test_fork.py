@@ -70,7 +70,9 @@ async def test_a_fork_copies_refs_and_files_but_not_locks() -> None:
         await cluster.delete()
         await cluster.settle(100)
         register = await cluster.read(C, FORK)
-        assert (register.refs, len(register.locks), forked.copied_bytes) == (forked.parent.refs, 0, 0)
+        assert register.refs == forked.parent.refs
+        assert len(register.locks) == 0
+        assert forked.copied_bytes == 0
         assert await download(cluster, C, b"logo", FORK) == b"logo"
 
 
@@ -92,7 +94,8 @@ async def test_an_interrupted_fork_can_be_resumed(monkeypatch: pytest.MonkeyPatc
         await cluster.settle()
         assert (await fork(cluster, C)).outcome.kind is OutcomeKind.COMMITTED
         register = await cluster.read(A, FORK)
-        assert (len(register.refs), register.head) == (4, MAIN)
+        assert len(register.refs) == 4
+        assert register.head == MAIN
         dev = RefName("refs/heads/dev")
         await cluster.push(A, 2, ref=dev)
         await cluster[A].service.pushes.set_head(NAME, dev, by=Credential())

@@ -31,7 +31,8 @@ async def test_an_internal_repository_is_read_by_every_account_and_by_nothing_el
         new = {"name": "wiki", "visibility": "internal", "private": False, "auto_init": True}
         shown = (await ada("POST", "/api/v3/orgs/acme/repos", new, 201)).json
         validate("FullRepository", shown)
-        assert (shown["visibility"], shown["private"]) == ("internal", True)
+        assert shown["visibility"] == "internal"
+        assert shown["private"] is True
 
         for path in (WIKI, f"{WIKI}/readme", "/repos/acme/wiki/refs", "/acme/wiki.git/info/refs?service=git-upload-pack"):
             for client, status in ((eve, 200), (job, 404), (guest, 401)):

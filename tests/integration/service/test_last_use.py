@@ -57,15 +57,19 @@ async def test_every_front_end_shows_the_last_use_to_admins_only(tmp_path, capsy
 
 async def test_the_file_keeps_days_and_reports_its_own_loss(tmp_path):
     file = SqliteUses(tmp_path)
-    assert (await file.days(["a"]), await file.coverage(), list(tmp_path.glob(".last*"))) == ({}, None, [])
+    assert await file.days(["a"]) == {}
+    assert await file.coverage() is None
+    assert list(tmp_path.glob(".last*")) == []
     await file.save({"a": 1, "b": 5, "c": 2}, Coverage(1, 2, "state"))
     await file.forget(await file.unused(5, "a", 10))
     file = SqliteUses(tmp_path)
-    assert (await file.days(["a", "b", "c"]), await file.coverage()) == ({"a": 1, "b": 5}, Coverage(1, 2, "state"))
+    assert await file.days(["a", "b", "c"]) == {"a": 1, "b": 5}
+    assert await file.coverage() == Coverage(1, 2, "state")
     (tmp_path / FILE).write_bytes(b"damaged" * 1000)
     with pytest.raises(StorageError, match="not a database"):
         await file.days(["a"])
     with pytest.raises(StorageError, match="vanished"):
         await file.save({"a": 2})
     await file.save({"a": 2})
-    assert (await file.days(["a", "b"]), await file.coverage()) == ({"a": 2}, None)
+    assert await file.days(["a", "b"]) == {"a": 2}
+    assert await file.coverage() is None

@@ -99,7 +99,8 @@ def test_other_writers_cannot_displace_a_status(monkeypatch):
         log.post("aa1", "failure")
     log.compact(log.now)
     kept = statuses._of_commit(chains.messages_of(log.tip), "aa1")
-    assert (len(kept), kept[-1]) == (3, reported)
+    assert len(kept) == 3
+    assert kept[-1] == reported
 
 
 @pytest.mark.parametrize(("level", "ending"), [(5, b",0,0]\n"), (6, b',0,0,[true,["qa"],false]]\n')])
@@ -122,7 +123,9 @@ def test_a_wrong_clock_neither_expires_statuses_nor_dates_later_ones():
 
     log.now = Now.exactly(502 * DAY_MS)
     later = log.post("aa2", "failure")
-    assert (later.at_ms, later.id > fast.id, log.state("aa2")) == (502 * DAY_MS, True, "failure")
+    assert later.at_ms == 502 * DAY_MS
+    assert later.id > fast.id
+    assert log.state("aa2") == "failure"
     log.now = Now(0, 502 * DAY_MS, END_MS)
     log.post("aa3", "success")
     for day, state in (503, "success"), (902, "success"), (903, "pending"):
@@ -138,7 +141,9 @@ def test_releases_and_assets_do_not_inherit_a_wrong_date(level):
     stored.now = Now.exactly(DAY_MS)
     later = stored.create("v2")
     edited = stored.attach(fast, "a")
-    assert (later.id, edited.assets[0].id, edited.updated_ms) == (DAY_MS, DAY_MS + 1, DAY_MS + 1)
+    assert later.id == DAY_MS
+    assert edited.assets[0].id == DAY_MS + 1
+    assert edited.updated_ms == DAY_MS + 1
     stored.now = Now.exactly(500 * DAY_MS)
     assert stored.create("v3").id == fast.id + 1
 
@@ -243,4 +248,6 @@ def test_the_index_of_a_metadata_pack_matches_gits_index(tmp_path, object_format
     assert (tmp_path / f"objects/pack/{ref.name}.idx").read_bytes() == content.index
     output = git("log", "-z", f"--format={LOG_FORMAT}", tip.oid, f"^{first.oid}", cwd=tmp_path)
     read = parse_commits(output, [tip.oid], first)[tip.oid]
-    assert (read.message, read.parents[0], read.parents[1].message) == (tip.message, first, b"")
+    assert read.message == tip.message
+    assert read.parents[0] == first
+    assert read.parents[1].message == b""

@@ -59,9 +59,11 @@ async def test_a_push_updates_its_other_refs_when_a_protected_ref_is_refused() -
     async with InProcessCluster(access="tokens") as cluster:
         await begin(cluster)
         outcome = await push(cluster, BOB, (MAIN, 5, 4), (TOPIC, 5, 4), (TAG, 5, 6))
-        assert (outcome.kind, dict(outcome.rejections)) == (COMMITTED, {MAIN: FORCE, TAG: FORCE})
+        assert outcome.kind == COMMITTED
+        assert dict(outcome.rejections) == {MAIN: FORCE, TAG: FORCE}
         outcome = await push(cluster, BOB, (MAIN, 5, 6), (TOPIC, 4, 6), (TAG, 5, 0), atomic=True)
-        assert (outcome.kind, dict(outcome.rejections)) == (REJECTED, {TAG: FORCE})
+        assert outcome.kind == REJECTED
+        assert dict(outcome.rejections) == {TAG: FORCE}
         assert (await push(cluster, BOB, (MAIN, 5, 6))).kind is COMMITTED
         assert (await push(cluster, ADA, (MAIN, 6, 4), (TAG, 5, 0))).rejections == ()
 
@@ -111,7 +113,8 @@ async def test_a_new_default_branch_is_protected_even_on_a_lagging_node() -> Non
         assert (await cluster[A].service.pushes.set_head(NAME, TOPIC, by=ADA)).kind is COMMITTED
         assert (await cluster.read(C, consistency=Consistency.LOCAL)).head == MAIN
         outcome = await push(cluster, BOB, (TOPIC, 5, 4), (RefName("refs/heads/other"), 0, 4), node=C)
-        assert (outcome.kind, list(dict(outcome.rejections))) == (COMMITTED, [TOPIC])
+        assert outcome.kind == COMMITTED
+        assert list(dict(outcome.rejections)) == [TOPIC]
         assert outcome.code_of(TOPIC) is Reason.HEAD_MOVED
         assert (await push(cluster, BOB, (TOPIC, 5, 4), node=C)).rejections == ((TOPIC, FORCE),)
 
@@ -134,7 +137,9 @@ async def test_a_ref_is_refused_once_the_push_has_used_up_its_ancestry_checks() 
         assert (await push(cluster, BOB, *((branch, 0, 5) for branch in branches))).kind is COMMITTED
         outcome = await push(cluster, BOB, *((branch, 5, 6) for branch in branches))
         ((refused, reason),) = outcome.rejections
-        assert (outcome.kind, refused, "push it again" in reason) == (COMMITTED, branches[-1], True)
+        assert outcome.kind == COMMITTED
+        assert refused == branches[-1]
+        assert "push it again" in reason
 
 
 @simulated

@@ -101,14 +101,17 @@ async def test_a_sign_in_reaches_the_issuer_through_the_proxy(tmp_path, monkeypa
         async with site(tmp_path, issuers=issuers, public_url="https://example.org/git") as here:
             corp.user_info, browser = {"sub": "00u1", "preferred_username": "bob"}, World(here, corp).browser()
             await browser.sign_in()
-            assert (await browser.account(), proxy.hosts) == ("bob", ["login.test"] * 2)  # for the keys, and for the code
+            # For the keys, and for the code.
+            assert await browser.account() == "bob"
+            assert proxy.hosts == ["login.test"] * 2
             monkeypatch.setenv("HTTPS_PROXY", proxy.url("wrong-password"))
             with capture_logs() as logged:
                 refused = words(await browser.sign_in())
             assert "407" in refused
             assert "wrong-password" not in f"{refused}{logged}"
             monkeypatch.setenv("NO_PROXY", ".test")
-            assert ((await browser.sign_in()).status, len(proxy.hosts)) == (303, 2)
+            assert (await browser.sign_in()).status == 303
+            assert len(proxy.hosts) == 2
 
 
 async def test_a_node_reaches_its_bucket_through_the_proxy(monkeypatch, proxy, tls):
@@ -117,7 +120,8 @@ async def test_a_node_reaches_its_bucket_through_the_proxy(monkeypatch, proxy, t
         store = S3Bucket(InProcessCluster((A,), **settings).config(A))
         try:
             await store.check()
-            assert (set(proxy.hosts), len(server.objects)) == ({"login.test"}, 1)
+            assert set(proxy.hosts) == {"login.test"}
+            assert len(server.objects) == 1
             for address, said in (
                 (proxy.url("wrong"), "HTTPS_PROXY answers 407"),
                 ("socks5://127.0.0.1:1", "must have the form"),
@@ -147,7 +151,8 @@ async def test_a_webhook_uses_the_proxy_and_still_arrives_if_only_a_direct_conne
     variable = f"{scheme.upper()}_PROXY"
     try:
         monkeypatch.setenv(variable, proxy.url())
-        assert ((await receivers.post(url, {}, b"{}")).status, proxy.hosts) == (204, ["login.test"])
+        assert (await receivers.post(url, {}, b"{}")).status == 204
+        assert proxy.hosts == ["login.test"]
         with capture_logs() as logged:
             for address in ("socks5://node:hunter2@127.0.0.1", proxy.url("hunter2")):
                 monkeypatch.setenv(variable, address)

@@ -99,7 +99,8 @@ async def test_a_full_repository_accepts_deletions_but_no_new_data(tmp_path, cap
         assert (await ask(here.apps[A], "POST", f"{lfs}/batch", batch, headers)).json["objects"][0]["error"]["code"] == 413
         assert (await ask(here.apps[A], "PUT", f"{lfs}/{sha256}", b"logo", headers)).status == 413
         register = await here.cluster.read(A, RepositoryName("root", "web"))
-        assert (list(register.refs), stored_bytes(register)) == (["refs/heads/main"], used)
+        assert list(register.refs) == ["refs/heads/main"]
+        assert stored_bytes(register) == used
 
         await shell.run(f"quota set root {used + 4}")
         await shell.run("quota set root/web none")

@@ -97,7 +97,8 @@ async def test_a_sha256_repository_supports_pushes_reads_edits_and_maintenance(t
         # The first push determines the format. Hooks and history show the null ID as 64 zeros.
         assert f"hook: {ZERO} commit" in (await run_git(work.path, "push", remote, "main")).err
         shown = (await shell.rest("GET", f"/repos/{WEB}")).body
-        assert (shown["object_format"], shown["object_format_fixed"]) == ("sha256", True)
+        assert shown["object_format"] == "sha256"
+        assert shown["object_format_fixed"] is True
         await until(lambda: sum(f'"before":"{ZERO}","after":"{first}"'.encode() in each.body for each in taken) == 2, 30, 0.02)
         assert (await shell.rest("GET", f"/repos/{WEB}/history")).body["changes"][-1]["requests"][0]["updates"][0][
             "old"
@@ -171,7 +172,8 @@ async def test_a_sha256_repository_supports_pushes_reads_edits_and_maintenance(t
             assert f"gitquorum repo create --object-format {wanted} OWNER/NAME" in refusal
         assert "sha256" in (await shell.run("repo create acme/bad --object-format md5", code=2)).err
         refusal = await shell.rest("POST", "/repos", {"repo_id": "acme/bad", "object_format": "md5"})
-        assert (refusal.status, "use sha1 or sha256" in refusal.body["detail"]) == (422, True)
+        assert refusal.status == 422
+        assert "use sha1 or sha256" in refusal.body["detail"]
 
 
 async def test_a_sha256_repository_supports_import_mirror_fork_and_restore(tmp_path, capsys, monkeypatch):

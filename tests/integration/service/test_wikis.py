@@ -47,7 +47,8 @@ async def test_what_closes_a_repository_closes_its_wiki_and_what_opens_it_does_n
     async with pair(tmp_path, public=True) as here, terminal(here, capsys) as shell:
         said = await shell.run(f"repo edit {APP} --internal", token="kim-all")
         assert f"the wiki {WIKI} is now internal too" in said.err
-        assert (await readable(here, WIKI), await readable(here, WIKI, "kim-all")) == (False, True)
+        assert await readable(here, WIKI) is False
+        assert await readable(here, WIKI, "kim-all") is True
         answer = await Api(here, token="kim-all")("PATCH", f"/api/v3/repos/{APP}", {"private": True})
         assert answer.headers["x-gitquorum-notes"] == f"the wiki {WIKI} is now private too"
         assert not await readable(here, WIKI, "kim-all")
@@ -129,7 +130,8 @@ async def test_a_wiki_that_outlives_its_repository_is_hidden(tmp_path, trash_day
     async with pair(tmp_path, trash_days, public=True) as here:
         (note,) = (await Api(here, token=token)("DELETE", f"/repos/{APP}{query}")).json["notes"]
         assert f"the wiki {WIKI} was not deleted, and is now private" in note
-        assert (await readable(here, WIKI), await readable(here, WIKI, "bob-all")) == (False, True)
+        assert await readable(here, WIKI) is False
+        assert await readable(here, WIKI, "bob-all") is True
 
 
 async def test_a_writer_cannot_make_another_repository_the_wiki_of_its_own(tmp_path):

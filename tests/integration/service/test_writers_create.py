@@ -77,7 +77,8 @@ async def test_a_writer_cannot_take_a_name_that_others_have_used(tmp_path):
         await create(carol, "acme/own", 403)
         await create(bob, "acme/own")
         settings = here.service.access.state.named("acme/own")
-        assert (settings.about, dict(settings.grants)) == ("", {"bob": "admin"})
+        assert settings.about == ""
+        assert dict(settings.grants) == {"bob": "admin"}
         assert (await bob.get("/-/trash"))["repositories"] == []
         await create(ada, "acme/trashed")
 

@@ -85,7 +85,8 @@ async def test_the_journal_is_kept_when_startup_runs_out_of_a_resource(data, res
     assert int(refused) > 2
     journal = SqliteJournal.open(data, node=ME, cluster="test")
     await journal.close()
-    assert (journal.epochs.member_record.state, journal.sequence) == (MemberState.MEMBER, 1)
+    assert journal.epochs.member_record.state == MemberState.MEMBER
+    assert journal.sequence == 1
 
 
 def test_an_sqlite_out_of_memory_error_is_not_reported_as_damage():

@@ -52,7 +52,8 @@ async def say(number: int, request: bytes) -> tuple[int, bytes]:
 )
 async def test_the_port_serves_only_metrics_and_health_checks(number: int, line: bytes, status: int, end: bytes) -> None:
     got, answer = await say(number, line + b" HTTP/1.1\r\nHost: a\r\n\r\n")
-    assert (got, answer[-len(end) :]) == (status, end)
+    assert got == status
+    assert answer[-len(end) :] == end
 
 
 async def test_a_client_is_disconnected_if_it_sends_endless_headers(number: int) -> None:
@@ -82,7 +83,8 @@ async def test_scrapes_within_one_second_share_a_response(tmp_path: Path, monkey
 
     with closing(Scrapes(make_config(tmp_path), [source])) as made:
         (only,) = set(await asyncio.gather(*(made.text() for _ in range(20))))
-    assert (Figures(only)("alarms"), len(reads)) == (7, 1)
+    assert Figures(only)("alarms") == 7
+    assert len(reads) == 1
 
 
 async def test_a_hanging_disk_delays_a_scrape_only_briefly(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -96,7 +98,8 @@ async def test_a_hanging_disk_delays_a_scrape_only_briefly(tmp_path: Path, monke
         try:
             for _ in range(3):
                 now = Figures(await made.text())
-                assert (now("alarms"), "disk_free_bytes" in now) == (7, False)
+                assert now("alarms") == 7
+                assert "disk_free_bytes" not in now
         finally:
             hangs.set()
     assert len(looks) == 1, "one thread hangs, not one for each scrape"

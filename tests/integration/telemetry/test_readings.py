@@ -28,8 +28,14 @@ async def test_a_node_is_still_healthy_after_ten_idle_minutes() -> None:
         for _ in range(12):  # 6 s in total, which covers a full heartbeat interval of an idle node
             await asyncio.sleep(0.5)
             now = figures(cluster)
-            assert (now("ready"), now("peer_up"), now("member", state="member"), now("broker_up")) == (2, 2, 1, 1)
-            assert (now("behind_seconds"), now("doubt_seconds"), now("alarms"), now("disk_failed")) == (0, 0, 0, 0)
+            assert now("ready") == 2
+            assert now("peer_up") == 2
+            assert now("member", state="member") == 1
+            assert now("broker_up") == 1
+            assert now("behind_seconds") == 0
+            assert now("doubt_seconds") == 0
+            assert now("alarms") == 0
+            assert now("disk_failed") == 0
 
 
 @simulated
@@ -53,9 +59,13 @@ async def test_a_partitioned_node_reports_how_old_its_data_may_be() -> None:
         other = figures(cluster, B)
         assert 95 < alone("behind_seconds") < 102
         assert 95 < alone("access_age_seconds") < 106
-        assert (alone("ready", role="read"), alone("ready", role="write"), alone("peer_up")) == (1, 0, 0)
+        assert alone("ready", role="read") == 1
+        assert alone("ready", role="write") == 0
+        assert alone("peer_up") == 0
         assert not cluster[A].runtime.readiness.accepts_clients("read")
-        assert (other("behind_seconds"), other("peer_up", peer=A), other("peer_up", peer=C)) == (0, 0, 1)
+        assert other("behind_seconds") == 0
+        assert other("peer_up", peer=A) == 0
+        assert other("peer_up", peer=C) == 1
         cluster.network.cut = set()
         await asyncio.sleep(10)
         assert figures(cluster)("behind_seconds") == 0
@@ -83,7 +93,8 @@ async def test_a_node_under_sustained_load_is_not_reported_as_behind_or_in_doubt
             await cluster.push(A, number, number - 1)
             if number % 4 == 3:
                 now = figures(cluster, B)
-                assert (now("behind_seconds"), now("doubt_seconds") < 1) == (0, True)
+                assert now("behind_seconds") == 0
+                assert now("doubt_seconds") < 1
             await asyncio.sleep(0.1)
 
 
@@ -110,7 +121,8 @@ async def test_a_peer_still_answers_heartbeats_after_losing_its_broker() -> None
     async with InProcessCluster() as cluster:
         cluster.network.without_broker(A)
         await asyncio.sleep(5)
-        assert (figures(cluster)("broker_up"), figures(cluster)("ready", role="write")) == (0, 0)
+        assert figures(cluster)("broker_up") == 0
+        assert figures(cluster)("ready", role="write") == 0
         assert figures(cluster, B)("peer_up", peer=A) == 1
 
 
@@ -122,7 +134,8 @@ async def test_an_alarm_is_counted_without_the_name_of_its_repository() -> None:
         figures(cluster)
         await asyncio.sleep(1)
         now = figures(cluster)
-        assert (now("alarms"), now("repositories")) == (1, 1)
+        assert now("alarms") == 1
+        assert now("repositories") == 1
         assert NAME.owner not in now.text
 
 
@@ -148,7 +161,8 @@ async def test_repository_sizes_are_measured_only_on_demand(monkeypatch: pytest.
         assert len(asked) < count
         await asyncio.sleep(count / usage.PER_S)
         now = figures(cluster)
-        assert (now("repositories"), now("repositories_bytes")) == (count, sum(range(count)))
+        assert now("repositories") == count
+        assert now("repositories_bytes") == sum(range(count))
         assert now("repository_bytes") == sum(range(count - 20, count))
         await asyncio.sleep(20)
         assert len(asked) == count, "a count that took a second is good for a hundred"
@@ -171,8 +185,11 @@ async def test_writes_and_votes_are_counted_including_late_votes() -> None:
         await asyncio.sleep(5)
         now = figures(cluster)
         assert [now("writes_total", outcome=kind) for kind in ("committed", "rejected", "aborted", "unknown")] == [2, 1, 0, 0]
-        assert (now("asked_total", peer=C), now("votes_total", peer=C, vote="yes"), now("votes_total")) == (2, 2, 4)
-        assert (now("write_seconds_count"), now("phase_seconds_count", phase="prepare")) == (3, 2)
+        assert now("asked_total", peer=C) == 2
+        assert now("votes_total", peer=C, vote="yes") == 2
+        assert now("votes_total") == 4
+        assert now("write_seconds_count") == 3
+        assert now("phase_seconds_count", phase="prepare") == 2
         assert now("peer_delay_seconds_sum", peer=B) < 0.05 < 0.3 < now("peer_delay_seconds_sum", peer=C)
         assert figures(cluster, B)("writes_total") == 0
 
@@ -184,7 +201,8 @@ async def test_repeated_prepares_and_missing_replies_do_not_inflate_vote_counts(
         outcome = await cluster.push(A, 1)
         now = figures(cluster)
         assert cluster.network.sent[A, Prepare.__name__] > now("asked_total") == 4
-        assert (now("votes_total"), now("writes_total", outcome=outcome.kind.value)) == (2, 1)
+        assert now("votes_total") == 2
+        assert now("writes_total", outcome=outcome.kind.value) == 1
         assert now("write_seconds_sum") >= 1
 
 
@@ -218,7 +236,8 @@ async def test_an_overloaded_node_reports_how_many_requests_run_wait_or_are_refu
 async def test_a_failed_disk_is_reported() -> None:
     async with InProcessCluster() as cluster:
         cluster[A].journal.fail("an I/O error")
-        assert (figures(cluster)("disk_failed"), figures(cluster)("ready")) == (1, 0)
+        assert figures(cluster)("disk_failed") == 1
+        assert figures(cluster)("ready") == 0
         await cluster[A].crash()
 
 

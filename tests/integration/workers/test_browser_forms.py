@@ -25,7 +25,8 @@ from node.workers.links import Links
 )
 def test_legacy_text_is_decoded_and_gets_a_charset_label_that_browsers_know(label, codec, text):
     raw = text.encode(codec)
-    assert (charset_of(raw), decode(raw)) == (label, text)
+    assert charset_of(raw) == label
+    assert decode(raw) == text
 
 
 def test_a_relative_image_url_can_point_to_another_branch():

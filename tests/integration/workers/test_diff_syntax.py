@@ -51,7 +51,8 @@ def test_each_side_of_a_renamed_file_has_its_own_language(tmp_path: Path) -> Non
 def test_a_file_above_the_size_limit_stays_plain(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(diff_syntax, "COLOURED_LENGTH_MAX", 5)
     diff = diff_of(tmp_path, {}, {"a.py": "return\n", "b.py": "pass\n"})
-    assert ([*map(lines_of, diff.shown)], diff.hurried) == ([["+return"], ['+<span class="k">pass</span>']], False)
+    assert [*map(lines_of, diff.shown)] == [["+return"], ['+<span class="k">pass</span>']]
+    assert diff.hurried is False
 
 
 def test_files_stay_plain_once_the_time_has_run_out(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -63,4 +64,5 @@ def test_files_stay_plain_once_the_time_has_run_out(tmp_path: Path, monkeypatch:
     monkeypatch.setattr(diff_syntax, "line_tokens", line_tokens)
     monkeypatch.setattr(highlighting, "_ALARMS", [(*highlighting._ALARMS[0][:2], 0.2)])
     diff = diff_of(tmp_path, {}, {"a.py": "pass\n", "b.py": "break\n", "c.py": "return\n"})
-    assert ([*map(lines_of, diff.shown)], diff.hurried) == ([['+<span class="k">pass</span>'], ["+break"], ["+return"]], True)
+    assert [*map(lines_of, diff.shown)] == [['+<span class="k">pass</span>'], ["+break"], ["+return"]]
+    assert diff.hurried is True

@@ -41,7 +41,8 @@ def folder(tmp_path: Path) -> Path:
 
 def test_each_line_has_the_same_sign_and_line_numbers_as_in_git(folder: Path) -> None:
     seen = compare(folder, 40, seed=1)
-    assert (seen["equal"], seen["lines"] > 800) == (40, True)
+    assert seen["equal"] == 40
+    assert seen["lines"] > 800
 
 
 def test_the_diff_pages_of_individual_files_match_git(folder: Path, monkeypatch: pytest.MonkeyPatch) -> None:

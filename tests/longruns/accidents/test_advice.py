@@ -80,7 +80,8 @@ def test_a_repository_is_recovered_after_two_of_its_nodes_are_lost(operator):
     operator.lose(first, second)
     operator.follow("only one silent node of a region", f"drain {first.id}", f"drain {second.id}")
     watched = operator.deployment.run("node", "list", "--watch")
-    assert (watched.code, "has no majority, such as acme/web" in watched.err) == (Exit.UNAVAILABLE, True)
+    assert watched.code == Exit.UNAVAILABLE
+    assert "has no majority, such as acme/web" in watched.err
     printed = operator.deployment.run("doctor").out
     assert printed.index("# MAY BE LOST: acme/web: any push after version 2\n") < printed.index(" repo recover --id acme/web ")
     operator.follow("1 repository has no majority", "--accept-loss")
@@ -118,9 +119,11 @@ def test_doctor_prefers_starting_a_stopped_node_to_accepting_data_loss(operator)
     shutil.rmtree(first.data)
     began_at = time.monotonic()
     started = operator.deployment.run("start", first.id)
-    assert (started.code, "it needs 2 other members with their data" in started.err) == (Exit.UNAVAILABLE, True)
+    assert started.code == Exit.UNAVAILABLE
+    assert "it needs 2 other members with their data" in started.err
     rejoined = operator.deployment.run("rejoin", "--node", first.id, "--from", second.id, "--accept-loss", "--yes")
-    assert (rejoined.code, "it waits for node-2" in rejoined.err) == (Exit.UNAVAILABLE, True)
+    assert rejoined.code == Exit.UNAVAILABLE
+    assert "it waits for node-2" in rejoined.err
     assert time.monotonic() - began_at < 15
     operator.follow("node-2 is gone", "start node-2")
     operator.assert_healthy()
@@ -195,7 +198,8 @@ def test_a_node_with_a_full_disk_blocks_a_drain_but_can_be_removed(operator):
     (spare,) = set(operator.deployment.nodes) - set(voters)
     operator.accidents.configure(spare, FULL + spare.config.read_text())
     drained = operator.deployment.run("node", "drain", voters[0].id, "--watch")
-    assert (drained.code, "its disk has no room" in drained.err) == (Exit.UNAVAILABLE, True)
+    assert drained.code == Exit.UNAVAILABLE
+    assert "its disk has no room" in drained.err
     operator.deployment.must("node", "drain", voters[0].id, "--stop")
     time.sleep(5)
     operator.follow(f"{spare.id} cannot write: Disk full", f"drain {spare.id}", f"remove {spare.id}")

@@ -126,7 +126,8 @@ async def test_a_voter_low_on_disk_space_votes_no_and_states_the_reason(disk: Pa
         await until(lambda: node.runtime.service.status.state().problem.startswith("disk full"), 20, 0.05)
         vote = await node.request(prepare)
         assert isinstance(vote, Vote)
-        assert (vote.kind, vote.reason) == (VoteKind.NO, "disk full")
+        assert vote.kind == VoteKind.NO
+        assert vote.reason == "disk full"
         filler.go()
         await until(lambda: not node.runtime.service.status.state().problem.startswith("disk"), 20, 0.05)
         vote = await node.request(prepare)

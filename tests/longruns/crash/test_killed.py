@@ -10,5 +10,6 @@ from tests.longruns.crash.killed import run
 @pytest.mark.long
 def test_no_push_is_lost_although_startup_skips_idle_repositories() -> None:
     result = run(pushes=100, kills=1, idle=20)
-    assert (result["lost"], result["unfinished"]) == (0, 0)
+    assert result["lost"] == 0
+    assert result["unfinished"] == 0
     assert result["replays"] > 0, "the kill came while something was unsynced"

@@ -156,7 +156,9 @@ def check_values(release):
     extra = release.settings(
         '--set-literal=extraConfig=trash_days = 30\n host_names=[\n  "a.example",  # one\n  "b.example"\n]'
     )
-    assert (extra["host_names"], extra["trash_days"], extra["replicas"]) == ([*own, "a.example", "b.example"], 30, 3)
+    assert extra["host_names"] == [*own, "a.example", "b.example"]
+    assert extra["trash_days"] == 30
+    assert extra["replicas"] == 3
     assert "extraConfig cannot set port" in release.settings("--set-literal=extraConfig=port = 80")
     assert "Set service.type=ClusterIP" in release.settings("--set=service.type=LoadBalancer")
     assert release.settings("--set=service.type=LoadBalancer", "--is-upgrade")["plaintext"]

@@ -136,7 +136,8 @@ def scenarios(release, old_chart):
     release.break_pod("git-0")
     release.helm(old_chart, "image.tag=a")
     release.until(lambda _: release.restarted, "a pod restarts")
-    assert (release.restarted, release.most_down) == (["git-2"], 2)
+    assert release.restarted == ["git-2"]
+    assert release.most_down == 2
     release.repair()
     release.until_updated(3)
     yield "the old chart, with git-0 down"
@@ -144,7 +145,8 @@ def scenarios(release, old_chart):
     release.break_pod("git-0")
     release.helm(CHART)
     release.until_updated(3)
-    assert (release.restarted, release.most_down) == (["git-0", "git-2", "git-1"], 1)
+    assert release.restarted == ["git-0", "git-2", "git-1"]
+    assert release.most_down == 1
     yield "the upgrade to this chart, with git-0 down"
 
     release.broken = lambda pod: pod["metadata"]["name"] == "git-0"
@@ -163,7 +165,8 @@ def scenarios(release, old_chart):
     release.watch(WATCH_S)
     release.plane.run("helm", "rollback", "git", *release.helm_options)
     release.until_updated(2)
-    assert (release.restarted, release.most_down) == (["git-2", "git-2"], 1)
+    assert release.restarted == ["git-2", "git-2"]
+    assert release.most_down == 1
     yield "a version that does not start, and helm rollback"
 
     release.restarted = []
@@ -171,7 +174,8 @@ def scenarios(release, old_chart):
     release.until(lambda ready: release.restarted and ready == NAMES, "the first pod is back")
     release.break_pod("git-0")
     release.until_updated(3)
-    assert (release.restarted, release.most_down) == (["git-2", "git-0", "git-1"], 1)
+    assert release.restarted == ["git-2", "git-0", "git-1"]
+    assert release.most_down == 1
     yield "kubectl rollout restart, during which git-0 fails"
 
     release.helm(old_chart)

@@ -64,7 +64,8 @@ async def client(balancer: Balancer, tmp_path: Path) -> AsyncIterator[GitClient]
 async def test_only_a_refusal_counts_as_failed(balancer, client, tmp_path, drop, answers, outcome):
     balancer.drop = drop
     pushed = await client.push(1, "o/r", REF)
-    assert ([post.answer for post in pushed.posts], pushed.outcome) == (answers, outcome), pushed.reason
+    assert [post.answer for post in pushed.posts] == answers, pushed.reason
+    assert pushed.outcome == outcome, pushed.reason
     assert pushed.posts[0].dropped == (drop.value if drop else "")
     assert list(read(tmp_path / "history.jsonl")) == [pushed]
     assert (await client.read(1, "o/r")).outcome is Outcome.COMMITTED

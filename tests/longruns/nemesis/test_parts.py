@@ -56,12 +56,15 @@ def test_a_fault_kind_is_reported_if_it_never_fired() -> None:
 )
 def test_a_refusal_is_mapped_to_the_right_outcome(reason: str, outcome: Outcome, transaction: str | None) -> None:
     told = told_refused(reason)
-    assert (told.outcome, told.transaction) == (outcome, transaction)
+    assert told.outcome == outcome
+    assert told.transaction == transaction
 
 
 def test_an_acknowledgement_contains_the_version_and_the_transaction_id() -> None:
     told = told_committed("remote: gitquorum: version 42 committed on 2/3 (quorum 2) tx 20261126-ab\n")
-    assert (told.outcome, told.version, told.transaction) == (Outcome.COMMITTED, 42, "20261126-ab")
+    assert told.outcome == Outcome.COMMITTED
+    assert told.version == 42
+    assert told.transaction == "20261126-ab"
 
 
 @pytest.mark.parametrize(
@@ -80,7 +83,8 @@ def test_a_problem_document_is_mapped_to_the_right_outcome(status: int, document
 
 def test_status_202_is_mapped_to_an_unknown_outcome() -> None:
     told = _of_rest(202, {}, b'{"transaction_id": "t"}')
-    assert (told.outcome, told.transaction) == (Outcome.UNKNOWN, "t")
+    assert told.outcome == Outcome.UNKNOWN
+    assert told.transaction == "t"
 
 
 async def test_a_broken_connection_is_not_retried_and_has_an_unknown_outcome() -> None:

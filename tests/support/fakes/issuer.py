@@ -59,7 +59,9 @@ class FakeIssuer:
         asked = dict(parse_qsl(urlsplit(url).query))
         code = secrets.token_hex()
         assert url.startswith(f"{self.url}/authorize?tenant=1&")
-        assert (asked["response_type"], asked["client_id"], asked["code_challenge_method"]) == ("code", self.client[0], "S256")
+        assert asked["response_type"] == "code"
+        assert asked["client_id"] == self.client[0]
+        assert asked["code_challenge_method"] == "S256"
         self._codes[code] = asked, self.signs(**{"aud": self.client[0], "nonce": asked["nonce"], **claims})
         return f"{asked['redirect_uri']}?{urlencode({'code': code, 'state': asked['state']})}"
 
@@ -92,7 +94,8 @@ class FakeIssuer:
         return web.json_response(self.user_info, status=500 if self.user_info is None else 200)
 
     async def get_member_objects(self, request: web.Request) -> web.Response:
-        assert (request.content_type, await request.json()) == ("application/json", {"securityEnabledOnly": False})
+        assert request.content_type == "application/json"
+        assert await request.json() == {"securityEnabledOnly": False}
         self.tokens_seen.append(request.headers.get("Authorization"))
         return web.json_response(self.member_objects[1], status=self.member_objects[0])
 

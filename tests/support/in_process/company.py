@@ -79,7 +79,8 @@ class World:
         """Expects a sign-in to fail, and returns the text of the page."""
         browser = self.browser()
         answer = await browser.sign_in(**claims)
-        assert (answer.status, browser.cookies.get("gitquorum")) == (status, None), words(answer)
+        assert answer.status == status, words(answer)
+        assert browser.cookies.get("gitquorum") is None, words(answer)
         return words(answer)
 
 

@@ -61,7 +61,8 @@ def test_one_edit_changes_several_records() -> None:
     )
     web = changed.pop("acme/web")
     assert isinstance(web, RepositoryRecord)
-    assert (web.public, web.grants) == (True, {"bob": "read", "carol": "write", "dave": "write"})
+    assert web.public is True
+    assert web.grants == {"bob": "read", "carol": "write", "dave": "write"}
     assert changed == {
         "dave": User(),
         "acme": Group({"dave": "read"}),

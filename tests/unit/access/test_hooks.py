@@ -59,7 +59,9 @@ def test_urllib_and_yarl_agree_on_the_host_and_port_of_a_hook_url(pieces: list[s
         return
     meant = urlsplit(target)
     used = URL(target + path, encoded=True)
-    assert (used.host, used.port, used.user) == (meant.hostname, meant.port or 443, None)
+    assert used.host == meant.hostname
+    assert used.port == (meant.port or 443)
+    assert used.user is None
 
 
 @pytest.mark.parametrize(
@@ -69,7 +71,8 @@ def test_urllib_and_yarl_agree_on_the_host_and_port_of_a_hook_url(pieces: list[s
 )
 def test_an_invalid_hook_record_is_treated_as_unreadable(fields: dict[str, object]) -> None:
     state = access({"hook:ci": {**HOOK, **fields}})
-    assert (state.hooks, list(state.unreadable)) == ({}, ["refs/tags/hook/ci"])
+    assert state.hooks == {}
+    assert list(state.unreadable) == ["refs/tags/hook/ci"]
 
 
 def test_the_path_of_a_hook_url_is_not_logged() -> None:
@@ -77,4 +80,5 @@ def test_the_path_of_a_hook_url_is_not_logged() -> None:
     state = access({"hook:ci": HOOK, "ci": {"kind": "user"}})
     assert for_logs(state.hooks["hook:ci"])["url"] == "https://ci.example.org"
     after = state.updated({RefName("refs/tags/hook/ci"): None})
-    assert (after.hooks, list(after.records)) == ({}, ["ci"])
+    assert after.hooks == {}
+    assert list(after.records) == ["ci"]

@@ -35,8 +35,12 @@ def test_each_record_is_shown_before_and_after_the_change() -> None:
     assert ada[:5] == (1, 1_000, "root/laptop", "node-2", "ada")
     assert isinstance(ada.before, User)
     assert isinstance(ada.after, User)
-    assert (ada.before.admin, ada.after.admin, ada.problem) == (False, True, "")
-    assert (web.name, web.before, web.after) == ("acme/web", RepositoryRecord(), None)
+    assert ada.before.admin is False
+    assert ada.after.admin is True
+    assert ada.problem == ""
+    assert web.name == "acme/web"
+    assert web.before == RepositoryRecord()
+    assert web.after is None
 
 
 @pytest.mark.parametrize(("blobs", "words"), [({}, "missing on this node"), ({oid(NEWER): NEWER}, "cannot be read")])

@@ -96,7 +96,8 @@ def test_parts_behave_like_the_entries_in_a_record(changes):
         for change in (part for each in changes for part in (each, *({name: wish} for name, wish in each.items()))):
             plain, expected = attempt(plain, change, 3)
             split, result = attempt(split, change, 4)
-            assert (result, observed(split)) == (expected, observed(plain))
+            assert result == expected
+            assert observed(split) == observed(plain)
     while tags := next_removal(split):
         split = split.updated(tags)
     assert observed(split) == observed(plain)
@@ -169,16 +170,21 @@ def test_an_unreadable_entry_grants_nothing_and_can_be_replaced():
     world = crowd(120)
     tag = entry_tag("members", world.members("acme").part.id, "p3")
     world = world.updated({tag: b'"king"'})
-    assert (world.members("acme").get("p3"), world.groups_of("p3"), [*world.unreadable]) == (None, [], [tag])
+    assert world.members("acme").get("p3") is None
+    assert world.groups_of("p3") == []
+    assert [*world.unreadable] == [tag]
     for role in ("read", None):
         repaired = after(world, {"acme": {"members": {"p3": role}}})
-        assert (repaired.members("acme").get("p3"), len(repaired.members("acme"))) == (role, 120 if role else 119)
+        assert repaired.members("acme").get("p3") == role
+        assert len(repaired.members("acme")) == (120 if role else 119)
         assert not repaired.unreadable
 
 
 def test_the_entries_of_an_unreadable_record_grant_nothing_but_are_kept():
     world = crowd(120).updated({tag_of("acme"): b"{", tag_of("acme/web"): b"{"})
-    assert (world.groups_of("p3"), world.token(sha256_of("p3")), next_removal(world)) == ([], None, {})
+    assert world.groups_of("p3") == []
+    assert world.token(sha256_of("p3")) is None
+    assert next_removal(world) == {}
 
 
 def test_a_new_token_removes_a_bounded_number_of_expired_ones():
@@ -188,5 +194,6 @@ def test_a_new_token_removes_a_bounded_number_of_expired_ones():
     for new, left in (("new", 121 - PURGED_MAX), ("newer", 62)):
         changed, refused = with_tokens(world, "acme/web", [{new: {"sha256": sha256_of(new)}}], NOW, 4)
         world = written(world, changed)
-        assert (len(world.named("acme/web").tokens), refused) == (left, {})
+        assert len(world.named("acme/web").tokens) == left
+        assert refused == {}
     assert set(world.named("acme/web").tokens) == {"new", "newer", *(name for name, at in ends.items() if at > NOW)}

@@ -98,7 +98,8 @@ def test_each_client_has_exactly_its_expected_rights(
 def test_a_refusal_explains_how_to_get_access(who: Credential | str, right: Right, on: str, answer: str, reason: str) -> None:
     credential = who if isinstance(who, Credential) else shows(who)
     decision = decide(WORLD, credential, NOW, right, CLUSTER if on == CLUSTER else check_name(on))
-    assert (decision.answer.value, decision.reason) == (answer, reason)
+    assert decision.answer.value == answer
+    assert decision.reason == reason
 
 
 def test_a_missing_repository_gets_the_same_answer_as_a_hidden_one() -> None:

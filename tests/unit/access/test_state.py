@@ -62,11 +62,9 @@ def test_a_term_that_its_record_lacks_grants_nothing() -> None:
     forged = access(WORLD | {"eve": user("mallory", admin=True), "acme": group(eve="admin")})
     state = AccessState(real.blobs, forged.index)
     assert forged.token(shows("mallory-all").sha256)
-    assert (state.token(shows("mallory-all").sha256), state.groups_of("eve"), list(state.admins())) == (
-        None,
-        [],
-        ["ada"],
-    )
+    assert state.token(shows("mallory-all").sha256) is None
+    assert state.groups_of("eve") == []
+    assert list(state.admins()) == ["ada"]
 
 
 def test_a_lost_term_lifts_no_restriction() -> None:
@@ -86,7 +84,8 @@ def test_unknown_tokens_and_names_evict_no_record(monkeypatch: pytest.MonkeyPatc
         assert decide(state, shows(f"wrong-{number}"), NOW, Right.READ, RepoId(f"x/{number}")).answer is Ruling.UNIDENTIFIED
     monkeypatch.setattr(state.index, "terms", lambda *bounds: reads.append(bounds))
     monkeypatch.setattr(type(state.blobs), "get", lambda _, tag: reads.append(tag))
-    assert (push().answer, reads) == (Ruling.ALLOWED, [])
+    assert push().answer == Ruling.ALLOWED
+    assert reads == []
 
 
 def test_a_token_secret_can_be_moved_to_another_record() -> None:

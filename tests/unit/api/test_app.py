@@ -156,7 +156,8 @@ async def test_malformed_or_deeply_nested_json_is_4xx_and_has_no_effect(app: Any
 )
 async def test_an_unsupported_media_type_is_415(app: Any, service: FakeService, headers: dict[str, str]) -> None:
     answer = await ask(app, "POST", "/repos", body=b'{"repo_id": "a/b"}', headers=headers)
-    assert (answer.status, service.calls) == (415, [])
+    assert answer.status == 415
+    assert service.calls == []
 
 
 async def test_json_with_a_charset_is_accepted(app: Any) -> None:
@@ -181,7 +182,8 @@ async def test_a_stalled_body_gets_408(service: FakeService, tmp_path: Path) -> 
 
 async def test_a_request_has_no_effect_if_its_client_disconnects(app: Any, service: FakeService) -> None:
     answer = await ask(app, "POST", "/repos", [], {"Content-Type": "application/json"}, then="hang up")
-    assert (answer.events, service.calls) == ([], [])
+    assert answer.events == []
+    assert service.calls == []
 
 
 def test_the_number_of_remembered_idempotency_keys_is_bounded() -> None:
@@ -231,7 +233,8 @@ async def test_a_failure_in_smart_http_is_a_500_without_a_traceback() -> None:
         raise ValueError("secret")
 
     answer = await ask(RequestMiddleware(smart_http, RequestLog()), "GET", "/a/b.git/info/refs")
-    assert (answer.status, answer.json["type"]) == (500, "/problems/internal-error")
+    assert answer.status == 500
+    assert answer.json["type"] == "/problems/internal-error"
     assert b"secret" not in answer.body
 
 
@@ -269,12 +272,16 @@ async def test_the_direct_endpoint_receives_envelopes_and_returns_replies(servic
     direct = FakeDirect()
     app = create_app(service, make_config(tmp_path), direct=direct)
     answer = await ask(app, "POST", "/replicate/mail", body=b"envelope")
-    assert (answer.status, answer.body, answer.headers["content-type"]) == (403, b"mail:envelope", "application/json")
+    assert answer.status == 403
+    assert answer.body == b"mail:envelope"
+    assert answer.headers["content-type"] == "application/json"
     assert "retry-after" not in answer.headers
     busy = await ask(app, "POST", "/replicate/ping", body=b"envelope")
-    assert (busy.status, busy.headers["retry-after"]) == (503, "3")
+    assert busy.status == 503
+    assert busy.headers["retry-after"] == "3"
     stream = await ask(app, "POST", "/replicate/download", body=b"x")
-    assert (stream.body, stream.headers["content-type"]) == (b"onetwo", "application/octet-stream")
+    assert stream.body == b"onetwo"
+    assert stream.headers["content-type"] == "application/octet-stream"
     assert direct.closed
     assert "content-length" not in stream.headers
 

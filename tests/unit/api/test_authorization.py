@@ -329,7 +329,8 @@ async def test_a_node_is_not_ready_while_its_access_records_are_unconfirmed(serv
     outdated.known = False
     for path in ("/readyz", "/readyz?role=write"):
         answer = await ask(app_of(service, tmp_path), "GET", path)
-        assert (answer.status, answer.json["type"]) == (503, "/problems/access-unknown")
+        assert answer.status == 503
+        assert answer.json["type"] == "/problems/access-unknown"
         assert "access rights" in answer.json["detail"]
 
 

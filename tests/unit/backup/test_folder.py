@@ -106,7 +106,8 @@ def test_pruning_removes_nothing_while_a_retained_backup_is_damaged(tmp_path: Pa
             remove_old(folder, 2)
         assert folder.numbers() == [1, 2, 3]
         (tmp_path / "aside").rename(tmp_path / kept[0])
-        assert (remove_old(folder, 2).removed, set(folder.files())) == ([1], set(kept))
+        assert remove_old(folder, 2).removed == [1]
+        assert set(folder.files()) == set(kept)
 
 
 def test_symbolic_links_in_the_folder_do_not_damage_other_files(tmp_path: Path) -> None:

@@ -47,7 +47,10 @@ def test_a_dry_run_changes_nothing_and_predicts_what_is_freed(tmp_path):
     planned = prune(tmp_path, 1, Recorder(), dry_run=True)
     assert sizes(tmp_path) == before
     assert prune(tmp_path, 1, Recorder()) == planned | {"dry_run": False}
-    assert (planned["removed"], planned["kept"], planned["files_removed"], planned["last_copies"]) == ([1, 2], [3], 4, [NAME])
+    assert planned["removed"] == [1, 2]
+    assert planned["kept"] == [3]
+    assert planned["files_removed"] == 4
+    assert planned["last_copies"] == [NAME]
     assert planned["bytes_freed"] == sum(before.values()) - sum(sizes(tmp_path).values())
 
 
@@ -81,7 +84,8 @@ def test_pruning_can_be_killed_at_any_step(tmp_path):
 def test_the_last_complete_copy_is_protected_until_it_is_given_up(tmp_path, fields):
     fill(tmp_path, {}, {}, fields, fields)
     result = prune(tmp_path, 1, Recorder())
-    assert (result["removed"], result["protected"]) == ([1, 3], [{"number": 2, "repository": NAME, "reason": "incomplete"}])
+    assert result["removed"] == [1, 3]
+    assert result["protected"] == [{"number": 2, "repository": NAME, "reason": "incomplete"}]
     assert prune(tmp_path, 1, Recorder(), give_up=[2])["kept"] == [4]
 
 
@@ -119,8 +123,11 @@ def test_pruning_refuses_a_busy_folder_and_wrong_arguments(tmp_path):
     for other in (reading, writing):
         with other(tmp_path):
             assert code() is Exit.UNAVAILABLE
-    assert (code(give_up=[3]), code(give_up=[1, 2]), code(tmp_path / "typo")) == (Exit.NOT_FOUND, Exit.USAGE, Exit.NOT_FOUND)
-    assert (Folder(tmp_path).numbers(), (tmp_path / "typo").exists()) == ([1, 2], False)
+    assert code(give_up=[3]) == Exit.NOT_FOUND
+    assert code(give_up=[1, 2]) == Exit.USAGE
+    assert code(tmp_path / "typo") == Exit.NOT_FOUND
+    assert Folder(tmp_path).numbers() == [1, 2]
+    assert not (tmp_path / "typo").exists()
 
 
 def test_the_advice_leads_past_several_damaged_backups(tmp_path):

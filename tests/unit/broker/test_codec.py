@@ -50,7 +50,8 @@ def changed(data: bytes, **fields: object) -> bytes:
 def test_every_message_kind_round_trips(message: Message) -> None:
     tagged = TaggedMessage("an-id", message)
     opened = codec(TWO).open(codec(ONE).seal(TWO, tagged).data)
-    assert (opened.sender, opened.messages) == (ONE, (tagged,))
+    assert opened.sender == ONE
+    assert opened.messages == (tagged,)
 
 
 def test_every_message_kind_has_a_sample_and_a_table_entry() -> None:
@@ -62,15 +63,17 @@ def test_every_message_kind_has_a_sample_and_a_table_entry() -> None:
 
 def test_an_envelope_is_human_readable_json() -> None:
     envelope = json.loads(sealed(prepare(), claim()))
-    assert (envelope["v"], envelope["cluster"], envelope["sender"], envelope["receiver"]) == (8, "test", "node-1", "node-2")
-    assert (envelope["sent_at_ms"], envelope["life"]["journal"]) == (1_000_000, "journal of node-1")
+    assert envelope["v"] == 8
+    assert envelope["cluster"] == "test"
+    assert envelope["sender"] == "node-1"
+    assert envelope["receiver"] == "node-2"
+    assert envelope["sent_at_ms"] == 1_000_000
+    assert envelope["life"]["journal"] == "journal of node-1"
     first, second = envelope["letters"]
-    assert (first["kind"], first["id"], second["kind"], second["id"]) == (
-        "gitquorum.prepare.v1",
-        "1",
-        "gitquorum.claim.v1",
-        "2",
-    )
+    assert first["kind"] == "gitquorum.prepare.v1"
+    assert first["id"] == "1"
+    assert second["kind"] == "gitquorum.claim.v1"
+    assert second["id"] == "2"
     assert first["body"]["change"]["requests"][0]["updates"][0]["ref"] == "refs/heads/main"
 
 

@@ -82,7 +82,8 @@ async def test_a_connection_that_breaks_during_a_call_is_reopened(monkeypatch: p
             await turned.wait()
             turned.clear()
         await link.stop()
-    assert (tries, link.reconnects) == (2, 1)
+    assert tries == 2
+    assert link.reconnects == 1
 
 
 async def test_a_connection_error_is_attributed_to_the_right_broker() -> None:

@@ -168,7 +168,9 @@ async def test_stopping_waits_a_limited_time_for_unsent_messages(takes_s: float,
     began = loop.time()
     await transport.stop()
     assert loop.time() - began == pytest.approx(min(takes_s, STOP_S))
-    assert (bool(await waiting), len(line.sent), line.answered) == (True, 1, answered)
+    assert await waiting
+    assert len(line.sent) == 1
+    assert line.answered == answered
 
 
 @pytest.mark.parametrize("reason", ["wrong version", "unknown kind"])

@@ -80,7 +80,8 @@ async def test_concurrent_exchanges_use_separate_connections_up_to_the_limit(mon
     server = Server(OK, wait_s=0.05)
     async with peer_of(server) as peer:
         await asyncio.gather(*(post(peer) for _ in range(9)))
-    assert (server.connections, len(server.requests)) == (3, 9)
+    assert server.connections == 3
+    assert len(server.requests) == 9
 
 
 async def test_unsolicited_data_on_an_idle_connection_is_not_used_as_a_response() -> None:

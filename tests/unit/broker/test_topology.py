@@ -82,7 +82,9 @@ def test_broker_users_and_the_vhost_have_the_expected_limits() -> None:
         assert limits[node] == {"max-connections": NODE_CONNECTIONS_MAX, "max-channels": NODE_CHANNELS_MAX}
     assert limits[OPERATOR] == {"max-connections": OPERATOR_CONNECTIONS_MAX, "max-channels": OPERATOR_CHANNELS_MAX}
     (parameter,) = data["parameters"]
-    assert (parameter["vhost"], parameter["component"], parameter["name"]) == (VHOST, "vhost-limits", "limits")
+    assert parameter["vhost"] == VHOST
+    assert parameter["component"] == "vhost-limits"
+    assert parameter["name"] == "limits"
     # The vhost's limit is the sum of the users' limits, so no user can be locked out by the others.
     assert parameter["value"]["max-connections"] == sum(each["max-connections"] for each in limits.values())
     assert parameter["value"]["max-queues"] == len(data["queues"]) + SPARE_QUEUES_MAX

@@ -89,7 +89,8 @@ def test_repeats_are_bounded_and_need_a_quorum(server: Server, readiness: int, a
 
 def test_a_probe_is_not_repeated(server: Server) -> None:
     asked = script(server, refusal("busy"), DONE)
-    assert (rest.get(server.url, "/health", 3.0).status, len(asked)) == (503, 1)
+    assert rest.get(server.url, "/health", 3.0).status == 503
+    assert len(asked) == 1
 
 
 @pytest.mark.parametrize(("outcome", "attempts"), [("aborted", 2), ("committed", 1)])

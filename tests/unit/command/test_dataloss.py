@@ -67,7 +67,8 @@ async def test_reading_the_journal_of_a_dead_node_does_not_modify_it(tmp_path: P
     before = sorted((path.name, path.stat().st_mtime_ns) for path in (place.data / ".journal").iterdir())
     holds, _ = _read(place)
     held = holds[str(REPO)]
-    assert (held.version, held.in_doubt) == (2, True)
+    assert held.version == 2
+    assert held.in_doubt is True
     assert list(_read_refs(place, [REPO])) == [(REPO, {str(MAIN): oid(5)})]
     assert held.accepted == ((str(MAIN), oid(6)),)
     assert sorted((path.name, path.stat().st_mtime_ns) for path in (place.data / ".journal").iterdir()) == before
@@ -101,7 +102,9 @@ def test_a_change_accepted_by_an_unreachable_node_is_reported_as_possibly_acknow
     assert repository["undecided"] == [{"node_id": "node-2", "ref": "refs/heads/main", "oid": "7", "kept": "1"}]
     settled = Holding(4, "b" * 64, NEW.refs)
     result, said = run(monkeypatch, source("node-1", "answers", settled), *sources[1:])
-    assert (result["undecided"], said) == (False, ""), "version 4 is decided, whatever it is"
+    # Version 4 is decided, whatever it is.
+    assert result["undecided"] is False
+    assert said == ""
 
 
 async def test_dataloss_reads_every_page_of_repositories(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:

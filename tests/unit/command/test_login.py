@@ -79,7 +79,8 @@ def test_a_failed_login_preserves_the_previous_login(node, login):
 
 def test_plain_http_to_another_machine_needs_a_flag(node, login, monkeypatch):
     monkeypatch.setattr("node.command.remote.login.is_loopback", lambda url: False)
-    assert (login(node.url), node.asked) == (Exit.USAGE, [])
+    assert login(node.url) == Exit.USAGE
+    assert node.asked == []
     assert login(node.url, "--plaintext") == Exit.OK
 
 
@@ -92,7 +93,8 @@ def test_commands_fail_over_to_another_node_saved_at_login(node, login):
 def test_a_command_with_a_mistyped_folder_does_not_use_the_saved_login(node, login):
     login(node.url)
     node.asked.clear()
-    assert (main(["-C", "stagign", "repo", "delete", "ada/web", "--yes"]), node.asked) == (Exit.NOT_FOUND, [])
+    assert main(["-C", "stagign", "repo", "delete", "ada/web", "--yes"]) == Exit.NOT_FOUND
+    assert node.asked == []
 
 
 @pytest.mark.parametrize(

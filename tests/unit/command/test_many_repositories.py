@@ -28,12 +28,15 @@ from tests.support.values.backup import NAME, SIGNERS, snapshot
 def test_a_disk_map_iterates_in_order_even_if_modified_between_pages(monkeypatch):
     monkeypatch.setattr("node.client.disk_map.PAGE", 2)
     numbers = DiskMap(int, zip("edcba", range(5), strict=True))
-    assert (numbers["a"], numbers.get("z")) == (4, None)
+    assert numbers["a"] == 4
+    assert numbers.get("z") is None
     numbers["z"] = 9
     for key, number in numbers.items():
         if number % 2:
             del numbers[key]
-    assert (list(numbers.items()), len(numbers), "z" in numbers) == ([("a", 4), ("c", 2), ("e", 0)], 3, False)
+    assert list(numbers.items()) == [("a", 4), ("c", 2), ("e", 0)]
+    assert len(numbers) == 3
+    assert "z" not in numbers
     encoded = "".join(json_pieces({"keys": numbers.keys(), "values": numbers.values(), "none": {}.keys()}, indent=2))
     assert encoded == json.dumps({"keys": ["a", "c", "e"], "values": [4, 2, 0], "none": []}, indent=2)
 
@@ -63,7 +66,8 @@ def test_pruning_removes_nothing_if_the_temporary_folder_is_full(tmp_path, monke
         monkeypatch.setattr(DiskMap, "__setitem__", fail)
         with pytest.raises(TemporaryFileFailed, match="set TMPDIR"):
             remove_old(folder, 1)
-        assert (folder.numbers(), list(folder.files())) == ([1, 2], [unneeded])
+        assert folder.numbers() == [1, 2]
+        assert list(folder.files()) == [unneeded]
 
 
 def test_verifying_a_snapshot_does_not_load_the_repository_list_into_memory(monkeypatch):
@@ -94,13 +98,16 @@ def test_a_large_backup_uses_separate_table_files_in_format_3(tmp_path, monkeypa
         assert remove_old(folder, 2).removed == [1, 2]
         last = folder.backup(4)
         tables = [file_of(digest, "table") for digest in last.tables]
-        assert (last.repositories, last.names) == ({NAME: saved}, {NAME: "acme/new"})
+        assert last.repositories == {NAME: saved}
+        assert last.names == {NAME: "acme/new"}
         assert set(folder.files()) == {file_of(saved.snapshot, "snapshot"), *tables}
     (tmp_path / tables[1]).write_bytes(b"")
     with pytest.raises(CommandError, match="are damaged"):
         verify(tmp_path, Output(as_json=True))
     (damage,) = json.loads(capsys.readouterr().out)["damaged"]
-    assert (damage["file"], damage["backups"], damage["repositories"]) == (tables[1], [3, 4], ["all repositories"])
+    assert damage["file"] == tables[1]
+    assert damage["backups"] == [3, 4]
+    assert damage["repositories"] == ["all repositories"]
 
 
 def test_dataloss_loads_only_the_relevant_entries_of_the_repository_list(monkeypatch):

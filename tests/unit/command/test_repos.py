@@ -124,10 +124,12 @@ def test_the_list_follows_pagination_and_stops_at_the_limit(server: Server) -> N
     server.answer("GET /repos?limit=100", 200, page("a/a", "b/b"), Link=more)
     server.answer("GET /repos?cursor=b", 200, page("c/c"))
     found, left = repos.list_repos(server.url, 1000)
-    assert ([repo["repo_id"] for repo in found], left) == (["a/a", "b/b", "c/c"], False)
+    assert [repo["repo_id"] for repo in found] == ["a/a", "b/b", "c/c"]
+    assert left is False
     server.answer("GET /repos?limit=2", 200, page("a/a", "b/b"), Link=more)
     found, left = repos.list_repos(server.url, 2)
-    assert ([repo["repo_id"] for repo in found], left) == (["a/a", "b/b"], True)
+    assert [repo["repo_id"] for repo in found] == ["a/a", "b/b"]
+    assert left is True
 
 
 @pytest.mark.parametrize(

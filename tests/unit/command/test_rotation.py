@@ -340,7 +340,8 @@ def test_docker_compose_folders_are_rotated_on_the_host(tmp_path, monkeypatch, c
     assert main(["-C", FOLDER, "hook", "rotate"]) == Exit.OK
     assert "docker compose exec node-1 gitquorum hook rotate" in capsys.readouterr().out
     successors = [file.read_bytes() for file in (tmp_path / FOLDER).glob("node-*/hook.key.next")]
-    assert (len(successors), len(set(successors))) == (3, 1)
+    assert len(successors) == 3
+    assert len(set(successors)) == 1
 
 
 def test_rotating_the_ca_of_a_helm_release_also_replaces_its_tls_key(tmp_path, capsys):
@@ -354,7 +355,8 @@ def test_rotating_the_ca_of_a_helm_release_also_replaces_its_tls_key(tmp_path, c
     assert trusts(old / "ca.pem", keys)
     assert main(["-C", str(keys.parent), "ca", "rotate", "--finish"]) == Exit.OK
     assert "apply the Secret again" in capsys.readouterr().out
-    assert (trusts(keys / "ca.pem", keys), trusts(keys / "ca.pem", old)) == (True, False)
+    assert trusts(keys / "ca.pem", keys) is True
+    assert trusts(keys / "ca.pem", old) is False
     for name in ("tls.pem", "ca.key"):
         assert (old / name).read_bytes() not in (keys / name).read_bytes()
     names = [

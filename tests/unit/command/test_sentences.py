@@ -26,7 +26,8 @@ from node.protocol.model.released_text import Symptom
 )
 def test_only_the_nodes_own_words_determine_the_outcome_of_a_push(reason, code, path):
     failed = PushFailed("refs/heads/main", reason)
-    assert (failed.code, failed.transaction_path) == (code, path)
+    assert failed.code == code
+    assert failed.transaction_path == path
 
 
 @pytest.mark.parametrize(

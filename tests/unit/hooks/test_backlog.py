@@ -24,7 +24,8 @@ def test_a_receiver_that_is_down_for_a_day_is_retried_every_ten_minutes() -> Non
             backlog.sending.clear()
             tries.append(now)
     assert all(later - earlier <= max(1, earlier / 30) + 1 for earlier, later in pairwise(tries))
-    assert (tries[-1] - tries[-2], len(tries) < 350) == (600, True)
+    assert tries[-1] - tries[-2] == 600
+    assert len(tries) < 350
 
 
 def test_a_long_backlog_is_scanned_completely_in_batches() -> None:

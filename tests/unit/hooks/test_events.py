@@ -26,7 +26,8 @@ async def test_a_hook_receives_signed_events_only_for_pushes_made_after_its_crea
         await world.move("eve/other")
         await world.settle(60)
         (posted,) = world.receiver.tried
-        assert (posted.url, posted.node) == (URL, world.sender("bob/web"))
+        assert posted.url == URL
+        assert posted.node == world.sender("bob/web")
         assert posted.data == {
             "id": "bob/web",
             "repository": "bob/Web",
@@ -85,7 +86,10 @@ async def test_pushes_are_merged_into_one_event_while_the_receiver_is_down() -> 
         world.receiver.status = lambda posted: 200
         await world.settle()
         (event,) = world.receiver.events
-        assert (event["from"], event["to"], event["pushes"], event["by"]) == (1, 4, 3, ["ada", "bob"])
+        assert event["from"] == 1
+        assert event["to"] == 4
+        assert event["pushes"] == 3
+        assert event["by"] == ["ada", "bob"]
         assert [(ref["before"], ref["after"]) for ref in event["refs"]] == [(oid(0), oid(3)), (oid(0), oid(1))]
         ids = {(posted.data["to"], posted.headers["webhook-id"]) for posted in world.receiver.tried}
         assert len(world.receiver.tried) > len(ids) == len({name for _, name in ids}) == 3, "an event keeps its id"
@@ -176,6 +180,14 @@ async def test_a_deletion_is_reported_instead_of_the_pushes_before_it() -> None:
         world.receiver.status = lambda posted: 200
         await world.settle()
         gone, web = sorted(world.receiver.events[1:], key=lambda event: event["repository"])
-        assert (gone["exists"], gone["to"], gone["pushes"], gone["by"], gone["refs"]) == (False, 3, 0, ["ada"], [])
-        assert (web["exists"], web["created"], web["from"], web["to"], web["by"]) == (True, True, 2, 6, ["ada"])
+        assert gone["exists"] is False
+        assert gone["to"] == 3
+        assert gone["pushes"] == 0
+        assert gone["by"] == ["ada"]
+        assert gone["refs"] == []
+        assert web["exists"] is True
+        assert web["created"] is True
+        assert web["from"] == 2
+        assert web["to"] == 6
+        assert web["by"] == ["ada"]
         assert [ref["ref"] for ref in web["refs"]] == ["refs/heads/new"]

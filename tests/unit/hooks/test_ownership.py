@@ -48,7 +48,8 @@ async def test_the_hook_of_a_group_survives_its_creator_but_that_of_an_account_s
         await world.move("acme/web", ["shared"])
         await world.move("bob/web", ["private"])
         await world.settle()
-        assert (pushed(world), await listed(world, EVE)) == (["shared"], {"ci": ("acme/*",)})
+        assert pushed(world) == ["shared"]
+        assert await listed(world, EVE) == {"ci": ("acme/*",)}
 
 
 @pytest.mark.parametrize("settings", [{}, {"replicas": 3}, {"trash_days": 7}], ids=str)
@@ -100,7 +101,9 @@ async def test_a_hook_pauses_in_the_trash_and_resumes_under_the_same_owner(to, t
         world.receiver.status = lambda posted: 200
         await world.settle()
         (state,) = await world.service.hooks.states(EVE)
-        assert (state.hook.trashed, state.waiting, pushed(world)) == (("eve/web",), 0, [])
+        assert state.hook.trashed == ("eve/web",)
+        assert state.waiting == 0
+        assert pushed(world) == []
         await undelete(world, to)
         await world.settle()
         await world.move(to, ["after"])
@@ -117,7 +120,8 @@ async def test_the_record_of_an_ended_hook_is_removed_once_its_last_event_has_ha
         await world.drop("eve/web")
         await world.service.names.purge("eve/web", by=EVE)
         await world[A].runtime.admin.hook_upkeep.expire()
-        assert (await listed(world, EVE), len(world.service.access.state.hooks)) == ({"both": ("eve/api",)}, 2)
+        assert await listed(world, EVE) == {"both": ("eve/api",)}
+        assert len(world.service.access.state.hooks) == 2
         monkeypatch.setattr(hook_upkeep, "ENDED_MS", 1000)
         monkeypatch.setattr(hook_upkeep, "EXPIRY_ROUNDS", 2)
         await world.settle(30)
@@ -188,7 +192,8 @@ async def test_a_hook_that_is_limited_to_refs_reports_no_other_push():
         for branches in (["topic"], ["main", "topic"], ["env/a/test"], ["env/a/live"]):
             await world.move("bob/web", branches)
             await world.settle()
-        assert (pushed(world), [event["pushes"] for event in world.receiver.events]) == (["main", "env/a/live"], [1, 1])
+        assert pushed(world) == ["main", "env/a/live"]
+        assert [event["pushes"] for event in world.receiver.events] == [1, 1]
 
 
 @simulated

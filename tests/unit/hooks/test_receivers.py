@@ -28,7 +28,8 @@ async def test_requests_use_no_redirect_proxy_or_cookie(
         monkeypatch.setenv("no_proxy", "")
         for _ in range(2):
             reception = await receivers.post(f"http://localhost:{real.port}/a%7e/../b?c=%2F", {}, b"{}")
-            assert (reception.ok, reception.status) == (False, status)
+            assert reception.ok is False
+            assert reception.status == status
             assert "redirects" in reception.summary
         assert trap.connections == 0
         assert [(each.url, each.headers.get("Cookie")) for each in real.posted] == [("/a%7e/../b?c=%2F", None)] * 2
@@ -74,7 +75,8 @@ async def test_nothing_is_sent_to_a_receiver_with_an_untrusted_certificate(recei
     async with await asyncio.start_server(lambda *streams: served.append(streams), "127.0.0.1", 0, ssl=context) as server:
         reception = await receivers.post(f"https://localhost:{server.sockets[0].getsockname()[1]}/", {}, b"{}")
         await asyncio.sleep(0.05)  # the server closes its side
-    assert ("certificate is not trusted" in reception.summary, served) == (True, [])
+    assert "certificate is not trusted" in reception.summary
+    assert served == []
 
 
 @pytest.mark.parametrize(
@@ -95,4 +97,5 @@ async def test_the_retry_after_header_may_contain_seconds_or_a_date(receivers, m
     monkeypatch.setattr("http.server.BaseHTTPRequestHandler.date_time_string", lambda _: "Sun, 06 Nov 1994 08:49:37 GMT")
     with HttpReceiver(lambda posted: (503, {"Retry-After": value})) as receiver:
         reception = await receivers.post(receiver.url, {}, b"{}")
-    assert (reception.status, reception.retry_after_s) == (503, seconds)
+    assert reception.status == 503
+    assert reception.retry_after_s == seconds

@@ -110,7 +110,8 @@ async def test_an_unavailable_receiver_gets_all_missed_events_when_it_recovers()
         assert len(world.receiver.tried) < 170
         for box in world.boxes.values():
             (state,) = await box.service.hooks.states(BOB)
-            assert (state.waiting, state.problem) == (len(MANY), "the receiver answered 503")
+            assert state.waiting == len(MANY)
+            assert state.problem == "the receiver answered 503"
             assert 58 < box.runtime.hooks.oldest_s() < 62
         world.receiver.status = lambda posted: 200
         await world.settle(5)

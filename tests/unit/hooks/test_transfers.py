@@ -34,7 +34,10 @@ async def test_a_hook_of_the_new_owner_receives_only_pushes_made_after_the_trans
         assert branches_told(world) == ["after"]
         if form is None:
             first = json.loads(world.receiver.taken[0].body)["data"]
-            assert (first["previous"], first["pushes"], first["by"], first["changes_left_out"]) == ("bob/web", 0, ["ada"], 0)
+            assert first["previous"] == "bob/web"
+            assert first["pushes"] == 0
+            assert first["by"] == ["ada"]
+            assert first["changes_left_out"] == 0
 
 
 @pytest.mark.parametrize(

@@ -99,7 +99,8 @@ async def test_heartbeat_summaries_are_ignored_if_the_peer_has_a_new_incarnation
         lag_detector.on_pong(A, structs.replace(peer.pong(incarnation), changes=SummaryPage("journal", peer.sequence, ())))
         assert lag_detector.since(A) is UNSET
         await asyncio.sleep(5)
-        assert (peer.asked, lag_detector.since(A)) == (asked, peer.sequence)
+        assert peer.asked == asked
+        assert lag_detector.since(A) == peer.sequence
 
 
 @pytest.mark.slow

@@ -98,7 +98,8 @@ async def test_reads_go_to_the_nearest_copy_and_writes_go_to_the_voters():
             return await anext(cluster[node].service.routing.voters(NAME.key, write=write))
 
         routing = cluster[cluster.replica].service.routing
-        assert (await routing.pin(NAME.key, read=True), await routing.pin(NAME.key)) == (True, False)
+        assert await routing.pin(NAME.key, read=True) is True
+        assert await routing.pin(NAME.key) is False
         assert not await cluster[cluster.neighbor].service.routing.pin(NAME.key, read=True)
         assert await first_choice(cluster.neighbor, write=False) == cluster.replica
         assert await first_choice(cluster.neighbor, write=True) == cluster.first

@@ -30,7 +30,10 @@ TWO_DIGESTS = SetAside(Cause.HISTORY, "version 2 has two digests")
 async def test_scrub_reports_nothing_for_an_intact_repository() -> None:
     async with cluster_with_pushes() as cluster:
         state = await look(cluster, B)
-        assert (state.found, state.repositories, state.skipped, state.running) == (0, 1, 0, False)
+        assert state.found == 0
+        assert state.repositories == 1
+        assert state.skipped == 0
+        assert state.running is False
         assert state.ended_at_ms
         assert not cluster[B].journal.integrity.repaired
 
@@ -40,7 +43,8 @@ async def test_a_ref_modified_on_disk_is_restored_from_the_journal() -> None:
     async with cluster_with_pushes() as cluster:
         cluster[B].store.repositories[str(NAME)].refs[MAIN] = Oid("f" * 40)
         state = await look(cluster, B)
-        assert (state.found, state.repaired) == (1, 1)
+        assert state.found == 1
+        assert state.repaired == 1
         assert cluster[B].store.repositories[str(NAME)].refs[MAIN] == oid(2)
         assert (await cluster[B].replica()).aside is None
         assert (await cluster.push(B, 3, 2)).kind is OutcomeKind.COMMITTED, "it votes again"
@@ -55,7 +59,8 @@ async def test_a_modified_pack_is_fetched_again_from_an_intact_copy() -> None:
                 packs[sha256] = replace(pack, pack=pack.pack[:-1] + b"?")
             cluster[node].store.small.clear()
         state = await look(cluster, B)
-        assert (state.found, state.repaired) == (1, 1), state.reports
+        assert state.found == 1, state.reports
+        assert state.repaired == 1, state.reports
         whole = cluster[C].store.repositories[str(NAME)].packs
         assert {s: p.pack for s, p in cluster[B].store.repositories[str(NAME)].packs.items()} == {
             s: p.pack for s, p in whole.items()
@@ -71,7 +76,8 @@ async def test_a_set_aside_replica_is_repaired_when_a_peer_returns() -> None:
         cluster[B].store.small.clear()
         cluster.network.down |= {A, C}
         state = await look(cluster, B)
-        assert (state.found, state.repaired) == (1, 0)
+        assert state.found == 1
+        assert state.repaired == 0
         assert "cannot be downloaded" in state.reports[-1].problem
         assert str((await cluster[B].replica()).aside).startswith("damaged: pack")
         with pytest.raises(ReadUnavailable):
@@ -150,7 +156,8 @@ async def test_the_scrub_repairs_a_replica_that_failed_during_replay() -> None:
         for node in (A, C):
             await cluster[node].crash()  # otherwise a peer's message could make B load the replica
         state = await look(cluster, B, 60)
-        assert (state.found, state.repaired) == (1, 1), state
+        assert state.found == 1, state
+        assert state.repaired == 1, state
         assert cluster[B].store.repositories[str(NAME)].refs[MAIN] == oid(2)
 
 
@@ -162,7 +169,8 @@ async def test_a_repair_does_not_clear_an_alarm_about_diverged_history() -> None
         await cluster[B].start()
         cluster[B].store.repositories[str(NAME)].refs[MAIN] = Oid("f" * 40)
         state = await look(cluster, B)
-        assert (state.found, state.repaired) == (1, 0)
+        assert state.found == 1
+        assert state.repaired == 0
         assert "set aside before" in state.reports[-1].problem
         assert (await cluster[B].replica()).aside == TWO_DIGESTS
 
@@ -220,7 +228,8 @@ async def test_a_lost_acceptor_record_requires_a_rejoin_instead_of_a_repair() ->
         cluster[B].journal.damaged[KEY, DamagedPart.RECORD, 0] = damage
         await cluster.settle(5)
         state = scrub(cluster, B)
-        assert (state.found, state.repaired) == (1, 0)
+        assert state.found == 1
+        assert state.repaired == 0
         assert "rejoin" in state.reports[-1].problem
 
 
@@ -371,7 +380,9 @@ async def test_a_bug_in_one_repository_does_not_stop_the_scrub_of_others() -> No
         box.store.checker.verify_refs = broken  # type: ignore[method-assign]
         box.store.repositories["zoe/last"].head = RefName("refs/heads/wrong")
         state = await look(cluster, B)
-        assert (state.found, state.repaired, state.skipped) == (1, 1, 1)
+        assert state.found == 1
+        assert state.repaired == 1
+        assert state.skipped == 1
 
 
 @simulated
@@ -477,7 +488,8 @@ async def test_a_requested_check_of_one_repository_is_not_throttled() -> None:
         runtime.integrity.begin(NAME.key)
         await cluster.settle(5)
         state = runtime.integrity.state()
-        assert (state.running, state.repositories) == (False, 1)
+        assert state.running is False
+        assert state.repositories == 1
         assert state.bytes_read >= 8_000_000
         assert (await look(cluster, B)).running, "a look at everything keeps its pace"
 
@@ -494,7 +506,8 @@ async def test_urgent_checks_do_not_wait_for_a_full_scrub_pass_to_finish() -> No
         await cluster.settle(5)
         box = cluster[B]
         state = await look(cluster, B)
-        assert (state.running, state.repository) == (True, KEY)
+        assert state.running is True
+        assert state.repository == KEY
         damage = JournalDamaged(other.key, DamagedPart.VALUE, "met by a vote")
         box.journal.damaged[other.key, DamagedPart.VALUE, 0] = damage
         box.store.repositories[str(third)].head = RefName("refs/heads/wrong")
@@ -503,8 +516,13 @@ async def test_urgent_checks_do_not_wait_for_a_full_scrub_pass_to_finish() -> No
         await cluster.settle(5)
         assert not box.journal.damages
         state = scrub(cluster, B)
-        assert (state.found, state.repaired) == (2, 2)
-        assert (state.running, state.repository, state.repositories, state.run) == (True, KEY, 1, 1), "the pass goes on"
+        assert state.found == 2
+        assert state.repaired == 2
+        # The pass goes on.
+        assert state.running is True
+        assert state.repository == KEY
+        assert state.repositories == 1
+        assert state.run == 1
 
 
 @simulated
@@ -595,7 +613,8 @@ async def test_the_journal_is_checked_once_initially_and_then_weekly_or_on_reque
     with patch.object(integrity, "verify_database", wraps=integrity.verify_database) as checks:
         async with cluster:
             await cluster.settle(60)
-            assert (checks.call_count, scrub(cluster, A).run > 4) == (1, True)
+            assert checks.call_count == 1
+            assert scrub(cluster, A).run > 4
             await cluster.settle(70)
             assert checks.call_count == 2
             await look(cluster, A)

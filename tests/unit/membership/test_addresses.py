@@ -60,7 +60,8 @@ class Machines:
         await self.cluster.settle(15)
         for node in self.at:
             assert {name: each.url for name, each in self.cluster[node].data.nodes.nodes.items()} == self.at
-            assert (self.used(node), self.cluster[node].runtime.nodes.provisional) == (self.at, {})
+            assert self.used(node) == self.at
+            assert self.cluster[node].runtime.nodes.provisional == {}
             assert (await self.cluster.push(node, self.tip + 1, *[self.tip] * bool(self.tip))).position
             self.tip += 1
 
@@ -130,4 +131,5 @@ async def test_a_copy_that_was_left_at_a_former_address_is_never_taken_for_the_n
         assert not net.probed, "a node that has a majority does not look for its peers"
         await cluster[C].crash()
         await cluster.settle(15)
-        assert (set(net.probed), net.used(A)[B]) == ({url(3002)}, url(4002))
+        assert set(net.probed) == {url(3002)}
+        assert net.used(A)[B] == url(4002)

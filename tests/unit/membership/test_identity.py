@@ -135,7 +135,8 @@ async def test_a_node_of_another_cluster_is_ignored_for_upgrades_and_rejoins():
         await restart(cluster[A], volumes[A])
         await restart(cluster[B], key=key)
         await cluster.settle(20)
-        assert (state(cluster[A]).levels.prepared, state(cluster[B]).member_state) == (1, "rejoining")
+        assert state(cluster[A]).levels.prepared == 1
+        assert state(cluster[B]).member_state == "rejoining"
         assert cluster[C].journal.epochs.incarnations == ()
         with pytest.raises(RejoinRefused, match=r"node-3 .*another cluster"):
             cluster[B].runtime.membership.plan(frozenset({C}), accept_loss=True)
@@ -188,7 +189,8 @@ async def test_a_reset_node_joins_only_the_specified_cluster():
         cluster[C].key, cluster[C].data.founding = MemoryFolder(), FoundingRecord(wanted_id="0" * 16)
         await cluster[C].start()
         await cluster.settle(10)
-        assert (state(cluster[C]).member_state, len(state(cluster[C]).other_clusters)) == ("rejoining", 2)
+        assert state(cluster[C]).member_state == "rejoining"
+        assert len(state(cluster[C]).other_clusters) == 2
         cluster[C].data.founding = FoundingRecord(wanted_id=state(cluster[A]).cluster_id)
         await cluster[C].crash()
         await cluster[C].start()
@@ -241,7 +243,8 @@ async def test_a_founder_that_lost_everything_but_its_key_rejoins_the_existing_c
         await grown(cluster)
         await restart(cluster[A], key=MemoryFolder())
         await rejoined(cluster[A])
-        assert (state(cluster[A]).cluster_id, await cluster.main(A)) == (state(cluster[B]).cluster_id, 2)
+        assert state(cluster[A]).cluster_id == state(cluster[B]).cluster_id
+        assert await cluster.main(A) == 2
 
 
 @simulated
@@ -257,7 +260,8 @@ async def test_both_clusters_report_the_conflict_if_a_founder_starts_a_second_cl
         second = state(cluster[A]).cluster_id
         assert state(cluster[A]).other_clusters == ((B, first), (C, first))
         assert state(cluster[B]).other_clusters == ((A, second),)
-        assert (state(cluster[A]).member_state, B in cluster[A].runtime.nodes) == ("member", False)
+        assert state(cluster[A]).member_state == "member"
+        assert B not in cluster[A].runtime.nodes
 
 
 @simulated
@@ -284,7 +288,8 @@ async def test_a_cancelled_admission_does_not_fence_any_node():
         await cluster.settle(10)
         assert await cluster[A].runtime.serving.on_voucher(cluster[node].runtime.cluster.peers.identity.vouchers[A])
         assert {cluster[each].runtime.nodes.members for each in (A, C)} == {(A, B, C)}
-        assert (state(cluster[A]).member_state, state(cluster[A]).incarnation) == ("member", 1)
+        assert state(cluster[A]).member_state == "member"
+        assert state(cluster[A]).incarnation == 1
 
 
 @simulated

@@ -37,7 +37,8 @@ async def test_an_invitation_shares_the_keys_with_only_one_machine(tmp_path):
         for _ in range(2):
             sealed = await nodes.join(request)
         welcome = invitation.open(request, sealed, KEY)
-        assert (welcome.files["hook.key"], welcome.settings["sweep_days"]) == (secret.encode(), 30)
+        assert welcome.files["hook.key"] == secret.encode()
+        assert welcome.settings["sweep_days"] == 30
         assert "private" not in welcome.settings["amqp_url"]
         assert b"sweep_days" not in sealed
         with pytest.raises(KeyRefused, match="not signed"):
@@ -131,8 +132,10 @@ async def test_keys_that_are_replaced_without_a_majority_outlast_a_newer_list():
         assert [invitation.sources for invitation, _ in invited_] == [(A,), (A,)]
         await asyncio.gather(*(cluster[A].service.nodes.join(request) for _, request in invited_))
         await nodes.adopt(replace(before, version=before.version + 9, read_replicas=2))
-        assert (nodes.public_keys[B], nodes.public_keys[C]) == ((public_text(KEY),), (public_text(OTHER),))
-        assert (nodes.current.read_replicas, nodes.version) == (2, before.version + 10)
+        assert nodes.public_keys[B] == (public_text(KEY),)
+        assert nodes.public_keys[C] == (public_text(OTHER),)
+        assert nodes.current.read_replicas == 2
+        assert nodes.version == before.version + 10
         removed = node_edits.remove(replace(before, nodes={**before.nodes, C: replace(before.nodes[C], state="gone")}), C)
         assert before.with_new_keys_of(removed).having("removed") == (C,)
 

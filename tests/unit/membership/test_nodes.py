@@ -51,7 +51,8 @@ async def test_the_first_node_can_leave_after_the_cluster_has_grown():
         await cluster.settle(3)
         assert [peer.node for peer in cluster[B].service.status.state().peers] == [C, D]
         signed = (A, b"text", cluster.signers[A].sign(b"text"))
-        assert (cluster.signers[B].verify(*signed), cluster.signers[B].verify_history(*signed)) == (False, True)
+        assert cluster.signers[B].verify(*signed) is False
+        assert cluster.signers[B].verify_history(*signed) is True
         for name in NAMES:
             assert (await cluster.push(B, 2, 1, name=name)).position
             assert (await cluster.read(D, name)).refs[MAIN].oid == oid(2)
@@ -92,7 +93,8 @@ async def test_bad_input_changes_nothing():
         await refused("must run at", nodes.add, D, record)
         await cluster[C].crash()
         await refused("must run at", nodes.update, C, NodeUpdate(url="http://127.0.0.1:3009"))
-        assert (cluster[A].journal.sequence, cluster[A].data.nodes) == (0, None)
+        assert cluster[A].journal.sequence == 0
+        assert cluster[A].data.nodes is None
 
 
 @pytest.mark.parametrize(
@@ -146,7 +148,8 @@ async def test_only_one_unreachable_node_at_a_time_is_marked_as_gone():
         assert states(cluster, E) == {"active"}
         await cluster[A].start()
         await cluster.settle(15)
-        assert (states(cluster, A), states(cluster, E)) == ({"active"}, {"gone"})
+        assert states(cluster, A) == {"active"}
+        assert states(cluster, E) == {"gone"}
         await cluster.rebalanced(B)
         await cluster[B].service.nodes.remove(BY, E)
         assert cluster[B].runtime.nodes.members == (A, B, C, D)
@@ -158,7 +161,8 @@ async def test_a_node_is_not_marked_as_gone_if_no_other_node_can_take_its_replic
         await fill(cluster)
         await cluster[C].crash()
         await cluster.settle(20)
-        assert (cluster[A].runtime.nodes.version, states(cluster, C)) == (1, {"active"})
+        assert cluster[A].runtime.nodes.version == 1
+        assert states(cluster, C) == {"active"}
 
 
 @simulated
@@ -169,7 +173,8 @@ async def test_an_update_to_a_node_takes_precedence_over_the_members_setting():
         await cluster[A].service.nodes.update(BY, B, NodeUpdate(url="http://127.0.0.1:3009", public_key=KEY))
         await cluster[C].start()
         known = cluster[C].runtime.nodes.records[B]
-        assert (known.url, known.public_keys) == ("http://127.0.0.1:3009", (KEY,))
+        assert known.url == "http://127.0.0.1:3009"
+        assert known.public_keys == (KEY,)
         assert known.retired_keys == cluster.members[1].public_keys
 
 
@@ -182,4 +187,5 @@ async def test_a_node_publishes_the_keys_from_its_own_settings():
         cluster.members = (*others, own.model_copy(update={"public_keys": (*own.public_keys, KEY)}))
         await cluster[C].start()
         await cluster.settle(15)
-        assert (cluster[A].data.nodes.version, cluster[A].data.nodes.nodes[C].public_keys) == (2, (*own.public_keys, KEY))
+        assert cluster[A].data.nodes.version == 2
+        assert cluster[A].data.nodes.nodes[C].public_keys == (*own.public_keys, KEY)

@@ -86,7 +86,12 @@ async def test_a_trashed_repository_can_be_recovered_even_if_its_name_was_reused
             await cluster[C].service.nodes.remove("op", A)
         with patch.object(survey, "EXAMINED_MAX", 1):
             old, new = await stranded(cluster)
-        assert (old.id, old.state, old.voters, old.answering, old.source, old.version) == (key, "trash", (A, B, C), (C,), C, 3)
+        assert old.id == key
+        assert old.state == "trash"
+        assert old.voters == (A, B, C)
+        assert old.answering == (C,)
+        assert old.source == C
+        assert old.version == 3
         assert old.commands == (f"gitquorum repo recover --id {key} --from node-3 --accept-loss",)
         assert new.reference == f"{key} (--id {namesake})"
 
@@ -97,7 +102,8 @@ async def test_a_trashed_repository_can_be_recovered_even_if_its_name_was_reused
         assert (await recover(cluster, key)).old_state == "abandoned", "repeating it is no error"
         assert [(each, listing.name) for each, listing in await client.service.names.trash(OPERATOR, "", 9)] == [(kept, key)]
         committed(await client.undelete(kept, "alice/back"))
-        assert (await client.main("alice/back"), await client.main(key)) == (1, 7)
+        assert await client.main("alice/back") == 1
+        assert await client.main(key) == 7
 
 
 @pytest.mark.slow
@@ -121,7 +127,8 @@ async def test_recovery_frees_the_name_of_a_repository_that_has_no_content(state
         for node in (A, B):
             await cluster.drain(node, C)
         report = (await recover_all_and_remove(cluster, A, B))[key]
-        assert (report.old_state, report.new_id) == (state.replace("half-created", "live"), None)
+        assert report.old_state == state.replace("half-created", "live")
+        assert report.new_id is None
         committed(await client.create("carol/parent"))
         parent = await cluster.read(C, parse("carol/parent"))
         committed(await client.service.names.create(parse(key), by=OPERATOR, head=None, key=None, parent=parent))
@@ -162,7 +169,9 @@ async def test_the_report_suggests_draining_the_dead_voter_of_a_stranded_reposit
         await cluster.settle(3)
         for node in (B, D):
             (found,) = await stranded(cluster, node)
-            assert (found.answering, found.unrestored, found.commands[0]) == ((C,), (B,), "gitquorum node drain node-1")
+            assert found.answering == (C,)
+            assert found.unrestored == (B,)
+            assert found.commands[0] == "gitquorum node drain node-1"
         await cluster.drain(A, C)
         await recover_all_and_remove(cluster, A)
         await restored(cluster[B])
@@ -217,7 +226,9 @@ async def test_a_node_that_has_deleted_its_copy_is_not_used_as_a_source():
         await cluster.settle(3)
         found = await cluster[C].service.recovery.stored(key)
         assert (await cluster[C].replica(parse(key))).status().committed.version > 0
-        assert (found.voters, found.source, found.copies) == (voters, None, ())
+        assert found.voters == voters
+        assert found.source is None
+        assert found.copies == ()
 
 
 @simulated
@@ -227,7 +238,8 @@ async def test_a_set_aside_copy_is_reported_and_does_not_block_recovery():
         await cluster[C].journal.set_aside(key, SetAside(Cause.HISTORY, "two values"))
         await replicas(cluster[C].runtime).reload(key, "set aside")
         report = (await recover_all_and_remove(cluster, A, B))[key]
-        assert (report.new_id, report.unusable_copies) == (None, (C,))
+        assert report.new_id is None
+        assert report.unusable_copies == (C,)
 
 
 @pytest.mark.slow
@@ -274,7 +286,8 @@ async def test_a_repository_with_lost_history_can_be_recovered_once_it_is_archiv
         archived_at = cluster[node].runtime.cluster.catalog.version
         report = await recover(cluster, key, node)
         assert (await cluster[node].replica(parse(key))).register.labeled >= archived_at
-        assert (client.lists.id_of(key), await client.main(key)) == (report.new_id, 1)
+        assert client.lists.id_of(key) == report.new_id
+        assert await client.main(key) == 1
 
 
 @pytest.mark.parametrize("length", [3, 40, 50, 51, 64])

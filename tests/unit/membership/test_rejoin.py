@@ -275,14 +275,16 @@ async def test_a_source_reports_the_epochs_of_all_nodes_except_the_requester() -
         epochs = cluster[A].journal.epochs
         granted = await serving.on_question(B, Enrol(2, "life"))
         assert isinstance(granted, Enrolment)
-        assert (granted.granted, granted.epoch) == (True, epochs.epoch)
+        assert granted.granted is True
+        assert granted.epoch == epochs.epoch
         page = await serving.on_question(B, AcceptorRecords(2, "life"))
         assert isinstance(page, AcceptorPage)
         assert page.epoch == epochs.epoch
         assert [node for node, _ in page.seen] == [C]
         refused = await serving.on_question(B, AcceptorRecords(2, "another life"))
         assert isinstance(refused, AcceptorPage)
-        assert (refused.granted, refused.seen) == (False, ())
+        assert refused.granted is False
+        assert refused.seen == ()
 
 
 @simulated
@@ -339,7 +341,8 @@ async def test_the_process_at_the_nodes_address_keeps_the_identity() -> None:
         await cluster.settle(1)
         await clone[B].start()  # both processes now send requests, but peers can reach only the clone
         await cluster.settle(60)
-        assert (standing(cluster, B), standing(clone, B)) == ("stopped", "member")
+        assert standing(cluster, B) == "stopped"
+        assert standing(clone, B) == "member"
         assert "another process uses the identity node-2" in cluster[B].service.status.state().problem
         assert (await cluster.push(A, 4, 3)).kind is COMMITTED
         await clone[B].runtime.stop()
@@ -364,7 +367,8 @@ async def test_a_copy_at_another_address_never_displaces_the_node_however_often_
             )
             await clone[B].start()
             await cluster.settle(10)
-            assert (standing(cluster, B), standing(clone, B)) == ("member", "stopped")
+            assert standing(cluster, B) == "member"
+            assert standing(clone, B) == "stopped"
             assert "a copy of node-2 runs at another address" in cluster[A].service.status.state().problem
             origin = Origin(clone[B].journal.epochs.epoch)  # as in a reply that the copy sends through the broker
             assert not cluster[A].runtime.cluster.peers.epochs.counts(B, origin)
@@ -410,7 +414,8 @@ async def test_losing_a_majority_of_disks_blocks_writes_until_an_operator_interv
         for node in (B, C):
             await cluster[node].start()
         await cluster.settle(10)
-        assert (standing(cluster, B), standing(cluster, C)) == ("rejoining", "rejoining")
+        assert standing(cluster, B) == "rejoining"
+        assert standing(cluster, C) == "rejoining"
         assert (await cluster.push(A, 4, 3)).kind is ABORTED
         await cluster[B].runtime.membership.rejoin_from(frozenset({A}))
         await until(lambda: standing(cluster, B) == "member", 30.0)
@@ -554,7 +559,8 @@ async def test_a_queued_push_is_answered_when_a_rejoin_begins() -> None:
         cluster.network.rule = lambda sender, to, message: 0.001
         assert (await asyncio.wait_for(first, 5)).kind is OutcomeKind.UNKNOWN
         refused = await asyncio.wait_for(second, 5)
-        assert (refused.kind, refused.sent) == (ABORTED, False)
+        assert refused.kind == ABORTED
+        assert refused.sent is False
         assert "rejoining" in refused.reason
         await until(lambda: standing(cluster, B) == "member", 20.0)
         await cluster.settle(3)
@@ -651,7 +657,9 @@ async def test_a_node_stops_answering_and_reports_why_if_its_journal_is_removed(
             await runtime.journal_abandoned.wait()
         runtime.membership.wants = "a disk"
         state = cluster[B].service.status.state()
-        assert (state.member_state, state.ready, state.write_ready) == ("rejoining", False, False)
+        assert state.member_state == "rejoining"
+        assert state.ready is False
+        assert state.write_ready is False
         assert state.problem == "this node is rejoining: it was removed; it waits for a disk"
         await cluster.settle(1)
         (seen,) = [peer for peer in cluster[A].service.status.state().peers if peer.node == B]

@@ -39,7 +39,8 @@ async def test_repositories_that_a_dead_peer_does_not_store_are_restored_without
         with pytest.raises(NotAMember):
             await cluster[C].replica(shared)
         state = cluster[C].service.status.state()
-        assert (state.ready, state.unrestored) == (True, 1)
+        assert state.ready is True
+        assert state.unrestored == 1
         assert not cluster[C].runtime.readiness.passes_probe("read")
         assert not state.history_whole
         assert all(words in state.problem for words in ("1 repository", "answer from node-1)"))

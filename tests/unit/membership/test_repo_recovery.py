@@ -35,7 +35,9 @@ async def test_a_recovered_repository_gets_the_original_name_once_it_has_three_v
         await cluster.drain(A, C)
         await cluster.drain(B, C)
         plan = await recover(accept_loss=False)
-        assert (plan.state, plan.version, plan.lost_voters) == ("planned", 2, (A, B))
+        assert plan.state == "planned"
+        assert plan.version == 2
+        assert plan.lost_voters == (A, B)
         assert list(lists().entries) == [name.key]
 
         assert (await recover()).state == "copying"
@@ -43,7 +45,8 @@ async def test_a_recovered_repository_gets_the_original_name_once_it_has_three_v
         await cluster.settle(5)
         assert (await recover()).state == "done"
         new = lists().resolve(name)
-        assert (new.key, str(new)) == (plan.new_id, str(name))
+        assert new.key == plan.new_id
+        assert str(new) == str(name)
         assert name.key in {lists(node).id_of(name.key) for node in (D, E)}, "some node has not heard of it yet"
         resolved = await asyncio.gather(*(cluster[node].service.access.resolve(name, Credential()) for node in (D, E)))
         assert {each.key for each in resolved} == {new.key}

@@ -90,7 +90,8 @@ async def test_finalizing_survives_a_kill_at_any_step(victim, stage, stored, eve
         assert levels(cluster) == {INITIAL if (victim, stage, stored) == (A, "prepared", False) else FINAL}
         assert not (await cluster[C].service.upgrade.finalize(HIGHEST)).in_progress
         await cluster.push(B, 2, 1)
-        assert (levels(cluster), await cluster.main(A)) == ({FINAL}, 2)
+        assert levels(cluster) == {FINAL}
+        assert await cluster.main(A) == 2
 
 
 @simulated
@@ -118,7 +119,8 @@ async def test_a_node_with_a_lost_or_rolled_back_disk_learns_the_level_again(los
             cluster[B].wipe()
         await cluster[B].start()
         await cluster.settle()
-        assert (levels(cluster), await cluster.main(B)) == ({FINAL}, 1)
+        assert levels(cluster) == {FINAL}
+        assert await cluster.main(B) == 1
 
 
 async def test_the_api_and_the_level_metric_reflect_an_upgrade():

@@ -186,7 +186,8 @@ def test_broker_urls_and_the_queue_type_are_configurable(tmp_path: Path, monkeyp
     monkeypatch.setenv("GITQUORUM_QUEUE_TYPE", "quorum")
     path = write(tmp_path, 'transport = "amqp"', f'amqp_url = "{urls}"')
     config = Config.from_file(path)
-    assert (config.amqp_url, config.queue_type) == (urls, "quorum")
+    assert config.amqp_url == urls
+    assert config.queue_type == "quorum"
     monkeypatch.delenv("GITQUORUM_QUEUE_TYPE")
     assert Config.from_file(path).queue_type == "classic"
 

@@ -93,7 +93,8 @@ def test_access_import_refuses_unusable_json_before_asking_a_node(tmp_path, monk
         file.truncate(len(content) or 1024**3)
     with answering(AccessNode()) as node, pytest.raises(CommandError, match=cause) as refused:
         transfer.import_(node.url, tmp_path / "access.json", Recorder(), yes=True)
-    assert (refused.value.code, node.asked) == (Exit.USAGE, [])
+    assert refused.value.code == Exit.USAGE
+    assert node.asked == []
 
 
 def test_a_legacy_code_page_is_refused_with_the_line_number(tmp_path, capsys):

@@ -24,7 +24,9 @@ def test_a_listener_on_all_addresses_serves_ipv4_with_or_without_ipv6(monkeypatc
 def test_settings_take_ipv6_addresses_with_or_without_brackets(tmp_path):
     given = {"host": "[::1]", "host_names": ["[FD00:0::2]", "fd00::3"], "public_url": "https://[fd00::1]", "ssh_port": 22}
     config = make_config(tmp_path, access="tokens", **given)
-    assert (config.host, config.host_names, config.ssh_url) == ("::1", ("fd00::2", "fd00::3"), "ssh://git@[fd00::1]")
+    assert config.host == "::1"
+    assert config.host_names == ("fd00::2", "fd00::3")
+    assert config.ssh_url == "ssh://git@[fd00::1]"
     assert {"fd00::1", "fd00::2"} < config.hosts
 
 
@@ -32,8 +34,10 @@ def test_commands_take_and_write_ipv6_addresses():
     assert [listen_host(f"https://{host}") for host in ("[fd00::1]", "[::1]", "192.0.2.1")] == ["::", "::1", "0.0.0.0"]
     assert address_of("amqps://node:secret@[fd00::1]/git") == "[fd00::1]:5671/git"
     mail = receiver_of("ops@example.org", "[::1]:25", None)
-    assert (mail.settings["smarthost"], mail.is_local) == ("[::1]:25", True)
+    assert mail.settings["smarthost"] == "[::1]:25"
+    assert mail.is_local is True
 
 
 def test_an_ipv4_client_of_a_socket_for_both_families_counts_as_ipv4():
-    assert (network_of("::ffff:192.0.2.7"), is_loopback_host("::ffff:127.0.0.1")) == ("192.0.2.7", True)
+    assert network_of("::ffff:192.0.2.7") == "192.0.2.7"
+    assert is_loopback_host("::ffff:127.0.0.1")

@@ -54,7 +54,8 @@ def test_a_renewal_changes_only_the_dates(tmp_path, days, due):
     assert bool(renew_if_due(file, key, Now.exactly(ms(0)))) == due
     validity = ServerCertificate(file, key).validity
     assert validity.finding(in_days(0)) is None
-    assert (names_in(validity.certificate), key_files.state_of(key)) == (NAMES, before)
+    assert names_in(validity.certificate) == NAMES
+    assert key_files.state_of(key) == before
 
 
 @pytest.mark.parametrize("kind", ["self-signed", "the operator's CA with its key"])

@@ -317,7 +317,8 @@ async def test_a_push_waits_for_a_skipped_peer_if_the_fast_peer_refuses_it(monke
         outbox = peers(cluster[B].runtime).outbox
         monkeypatch.setattr(outbox, "_handler", SimpleNamespace(on_request=partial(outbox.refuse, reason=UNRESTORED)))
         outcome = await cluster.push(A, 1)
-        assert (outcome.kind, outcome.confirmed) == (OutcomeKind.COMMITTED, 2), outcome.reason
+        assert outcome.kind == OutcomeKind.COMMITTED, outcome.reason
+        assert outcome.confirmed == 2, outcome.reason
 
 
 @simulated
@@ -331,4 +332,5 @@ async def test_a_claim_waits_for_a_skipped_peer_if_the_fast_peer_cannot_store_it
         cluster[B].journal.failure = DiskRefused("the disk is full")
         outcome = await cluster.push(A, 2, 1)
         cluster[B].journal.failure = None
-        assert (outcome.kind, outcome.confirmed) == (OutcomeKind.COMMITTED, 2), outcome.reason
+        assert outcome.kind == OutcomeKind.COMMITTED, outcome.reason
+        assert outcome.confirmed == 2, outcome.reason

@@ -211,7 +211,8 @@ async def test_a_reply_that_arrives_after_its_deadline_is_dropped() -> None:
     soon, later = [*await here.asked(claim(), wait_s=1.0), *await here.asked(claim(), wait_s=5.0)]
     await asyncio.sleep(1.0 + POLL_S)
     here.answer(soon)
-    assert (here.reader.replies, here.outbox.counters) == ([], {"late": 1})
+    assert here.reader.replies == []
+    assert here.outbox.counters == {"late": 1}
     here.answer(later)
     assert here.reader.replies == [(TWO, refused())]
 
@@ -263,7 +264,8 @@ async def test_a_failed_delivery_does_not_cancel_pending_requests() -> None:
     here = await desk()
     first, *_ = await here.asked(*(claim(round_=number) for number in range(1, 2 * FAILURES_MAX)))
     here.outbox.undeliverable(TWO, "connection refused")
-    assert (here.doubted, here.breakers.open) == ([TWO], frozenset())
+    assert here.doubted == [TWO]
+    assert here.breakers.open == frozenset()
     here.answer(first)
     assert len(here.reader.replies) == 1
     for _ in range(FAILURES_MAX):

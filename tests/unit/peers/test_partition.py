@@ -135,7 +135,8 @@ async def test_a_partition_drops_votes_in_both_directions() -> None:
         await asyncio.sleep(1)
         assert not [message for sender, _, message in cluster.network.log if sender == B and message is claim]
         outcome = await cluster.push(A, 1, content=b"x")
-        assert (outcome.confirmed, outcome.voters) == (2, 3)
+        assert outcome.confirmed == 2
+        assert outcome.voters == 3
         gate.end()
         await cluster.settle(5)
         assert not [message for sender, _, message in cluster.network.log if sender == B and message is claim]

@@ -108,7 +108,9 @@ async def test_nodes_start_without_the_broker_and_report_its_absence():
     async with cluster:
         assert (await cluster.create(A)).confirmed == 3
         state = cluster[A].runtime.service.status.state()
-        assert (state.write_ready, state.transport_up, state.on_fallback) == (True, False, (B, C))
+        assert state.write_ready is True
+        assert state.transport_up is False
+        assert state.on_fallback == (B, C)
         assert all(words in state.problem for words in ("no broker", "over HTTP"))
 
 

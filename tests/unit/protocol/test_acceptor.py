@@ -135,7 +135,9 @@ def test_r4_rejoining_adopts_higher_values_and_never_lowers_a_field(
     before: list[Op], op: RejoinOp, verdict: WriteVerdict, promised: object, accepted: Accepted | None
 ) -> None:
     record, said = run(*before, op)
-    assert (said, record.promised, record.accepted) == (verdict, promised, accepted)
+    assert said == verdict
+    assert record.promised == promised
+    assert record.accepted == accepted
 
 
 def test_an_accepted_but_uncommitted_change_is_in_doubt() -> None:

@@ -80,7 +80,9 @@ def test_creations_and_deletions_are_never_batched() -> None:
     absent = Register(REPOSITORY, VOTERS)
     batch = form(absent, [whole(ChangeKind.CREATE, "t1"), pending("t2", "a")])
     assert batch.change is not None
-    assert (batch.change.kind, batch.change.txns, batch.change.voters) == (ChangeKind.CREATE, ("t1",), VOTERS)
+    assert batch.change.kind == ChangeKind.CREATE
+    assert batch.change.txns == ("t1",)
+    assert batch.change.voters == VOTERS
     assert [one.txn for one in batch.left] == ["t2"]
     batch = form(ACCESS_REPOSITORY, [pending("t1", "a"), whole(ChangeKind.DELETE, "t2"), pending("t3", "b")])
     assert batch.change is not None
@@ -106,11 +108,13 @@ def test_requests_are_proposed_one_at_a_time_after_a_rejecting_vote() -> None:
 
 def test_the_size_of_a_change_is_limited() -> None:
     batch = form(ACCESS_REPOSITORY, [pending(f"t{n}", f"b{n}") for n in range(REQUESTS_PER_CHANGE_MAX + 3)])
-    assert (len(batch.included), len(batch.left)) == (REQUESTS_PER_CHANGE_MAX, 3)
+    assert len(batch.included) == REQUESTS_PER_CHANGE_MAX
+    assert len(batch.left) == 3
     heavy = [pending(f"t{n}", f"b{n}") for n in range(3)]
     for one in heavy:
         one.submitted = replace(one.submitted, inline_bytes=INLINE_TOTAL_BYTES_MAX // 2)
-    assert (len(form(ACCESS_REPOSITORY, heavy).included), len(form(ACCESS_REPOSITORY, heavy).left)) == (2, 1)
+    assert len(form(ACCESS_REPOSITORY, heavy).included) == 2
+    assert len(form(ACCESS_REPOSITORY, heavy).left) == 1
     assert len(form(ACCESS_REPOSITORY, [pending(f"t{n}", "x" * 900 + str(n)) for n in range(9)]).included) == 9
 
 
@@ -152,7 +156,8 @@ def test_the_old_default_branch_can_be_deleted_after_the_default_is_changed() ->
     assert batch.change is not None
     assert batch.change.txns == ("t1", "t2", "t3", "t4")
     after = ACCESS_REPOSITORY.applied(batch.change)
-    assert (after.head, list(after.refs)) == ("refs/heads/b", ["refs/heads/b"])
+    assert after.head == "refs/heads/b"
+    assert list(after.refs) == ["refs/heads/b"]
 
 
 def test_the_default_branch_moves_only_to_an_existing_branch() -> None:
@@ -191,7 +196,8 @@ def test_a_batch_has_the_same_effect_as_its_requests_in_sequence(many: list[tupl
     if together.change is not None:
         assert ACCESS_REPOSITORY.refuses(together.change) is None
         after = ACCESS_REPOSITORY.applied(together.change)
-        assert (after.refs, after.head) == (one_by_one.refs, one_by_one.head)
+        assert after.refs == one_by_one.refs
+        assert after.head == one_by_one.head
 
 
 def _never() -> Change:

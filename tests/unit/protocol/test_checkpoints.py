@@ -37,7 +37,9 @@ def test_k1_a_repack_replaces_some_packs_and_moves_no_ref() -> None:
     joined = form(before, [joining("j", "a", "b")]).change
     assert joined is not None
     after = before.applied(joined)
-    assert (after.refs, after.head, after.value) == (before.refs, before.head, joined.value)
+    assert after.refs == before.refs
+    assert after.head == before.head
+    assert after.value == joined.value
     assert after.needs(0).packs == (pack("c"), pack("j"))
     assert after.needs(before.position.version).packs == (pack("j"),)
 

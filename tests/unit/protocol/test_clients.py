@@ -66,13 +66,16 @@ class TestQueue:
         add(clients, "late", deadline_at=0.1)
         add(clients, "t1")
         batch, answers = clients.next_batch(ACCESS_REPOSITORY, 0.0)
-        assert ([pending.txn for pending in batch.included], told(answers)) == (["t1"], [("late", OutcomeKind.ABORTED)])
+        assert [pending.txn for pending in batch.included] == ["t1"]
+        assert told(answers) == [("late", OutcomeKind.ABORTED)]
 
     def test_an_unsent_request_is_refused_at_its_deadline(self, clients: Clients) -> None:
         add(clients, "t1")
         assert clients.deadlines == [DEADLINE]
         (answer,) = clients.on_time(DEADLINE, lambda: "no majority")
-        assert (answer.outcome.kind, answer.outcome.reason, answer.outcome.sent) == (OutcomeKind.ABORTED, "no majority", False)
+        assert answer.outcome.kind == OutcomeKind.ABORTED
+        assert answer.outcome.reason == "no majority"
+        assert answer.outcome.sent is False
         assert not clients.waiting
 
     def test_a_deadline_gets_a_limited_extension_while_other_changes_commit(self, clients: Clients) -> None:
@@ -110,7 +113,9 @@ class TestDoubt:
         assert clients.on_time(DEADLINE, lambda: "") == []
         assert clients.deadlines == [DEADLINE + TIMING.abort_s]
         assert told(clients.on_time(DEADLINE + TIMING.abort_s, lambda: "")) == [("t1", OutcomeKind.UNKNOWN)]
-        assert (clients.on_time(60.0, lambda: ""), clients.deadlines, clients.undecided) == ([], [], True)
+        assert clients.on_time(60.0, lambda: "") == []
+        assert clients.deadlines == []
+        assert clients.undecided is True
 
     def test_a_displaced_change_is_aborted_and_retried_within_its_deadline(self, clients: Clients) -> None:
         add(clients, "t1")
@@ -142,13 +147,15 @@ class TestDecided:
         proposal = propose(clients)
         assert proposal.change is not None
         assert clients.on_committed(committed(proposal.change), proposal, 1.0) == []
-        assert (clients.undecided, clients.deadlines) == (False, [1.0 + TIMING.grace_s])
+        assert clients.undecided is False
+        assert clients.deadlines == [1.0 + TIMING.grace_s]
         clients.on_yes(B, vote(proposal.change))
         clients.on_yes(C, vote(proposal.change, round_=9))
         assert clients.on_time(1.0, lambda: "") == []
         reach.suspected = frozenset({C})
         (answer,) = clients.on_time(1.0, lambda: "")
-        assert (answer.outcome.kind, answer.outcome.confirmed) == (OutcomeKind.COMMITTED, 2)
+        assert answer.outcome.kind == OutcomeKind.COMMITTED
+        assert answer.outcome.confirmed == 2
         assert not clients.waiting
 
     def test_an_outcome_learned_from_history_is_reported_immediately(self, clients: Clients) -> None:

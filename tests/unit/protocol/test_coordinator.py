@@ -95,7 +95,9 @@ class TestGroupCommit:
     def test_c1_a_single_push_is_rejected_before_any_prepare(self) -> None:
         harness = owning()
         out = harness.feed(submitted("t1", old="x"))
-        assert (told(out), sent(out), state(harness)) == ([("t1", OutcomeKind.REJECTED)], [], State.OWNING)
+        assert told(out) == [("t1", OutcomeKind.REJECTED)]
+        assert sent(out) == []
+        assert state(harness) == State.OWNING
 
     def test_c1_a_rejected_batch_is_retried_one_request_at_a_time(self) -> None:
         harness = preparing("t0x")
@@ -172,9 +174,9 @@ class TestOwning:
         harness.tick(DEADLINE)
         assert state(harness) is State.WAITING
         harness.tick(DEADLINE + TIMING.backoff_max_s)
-        assert (state(harness), harness.record.promised) == (State.CLAIMING, ballot(3, A, 0)), (
-            "C7: it skips a round for each loss"
-        )
+        # C7: it skips a round for each loss.
+        assert state(harness) == State.CLAIMING
+        assert harness.record.promised == ballot(3, A, 0)
 
 
 class TestAfterAClaim:
@@ -183,7 +185,8 @@ class TestAfterAClaim:
         harness.feed(submitted("t2"))
         ahead = replace(promise(), committed=change("t1").position)
         out = harness.receive(ahead)
-        assert (state(harness), only(CatchUp, out)[0].known_committed) == (State.LEARNING, ahead.committed)
+        assert state(harness) == State.LEARNING
+        assert only(CatchUp, out)[0].known_committed == ahead.committed
         harness.learn(change("t1"))
         assert harness.record.in_doubt is not None
         assert harness.record.in_doubt.base == ahead.committed
@@ -193,7 +196,8 @@ class TestAfterAClaim:
         harness.learn(change("t1"))
         harness.feed(submitted("t2"))
         out = harness.receive(replace(promise(), committed=change("other").position))
-        assert (state(harness), only(Alarm, out)[0].set_aside) == (State.SET_ASIDE, True)
+        assert state(harness) == State.SET_ASIDE
+        assert only(Alarm, out)[0].set_aside is True
 
     def test_c3_a_change_found_in_a_promise_is_finished_before_new_requests(self) -> None:
         harness = coordinator_harness()
@@ -212,7 +216,9 @@ class TestAfterAClaim:
         harness.feed(submitted("mine", 9.0))
         harness.receive(promise(accepted(1, B, "lost")))
         out = harness.feed(ObjectsStaged(change("lost").position.digest, "nobody has them"))
-        assert (state(harness), sent(out), harness.record.accepted) == (State.WAITING, [], None)
+        assert state(harness) == State.WAITING
+        assert sent(out) == []
+        assert harness.record.accepted is None
 
     def test_c3_the_change_with_the_highest_ballot_is_chosen(self) -> None:
         harness = coordinator_harness(accepted(1, A, "low"))
@@ -225,14 +231,16 @@ class TestAfterAClaim:
     def test_c3_an_adopted_change_is_never_aborted_even_after_the_deadline(self, now: float) -> None:
         harness = found()
         out = harness.tick(now)
-        assert (state(harness), sent(out)) == (State.PREPARING, [("prepare", B), ("prepare", C)])
+        assert state(harness) == State.PREPARING
+        assert sent(out) == [("prepare", B), ("prepare", C)]
         assert my_change(harness) == change("lost")
 
     def test_c3_an_adopted_change_is_kept_even_if_too_many_voters_reject_it(self) -> None:
         harness = found()
         for peer in (B, C):
             harness.receive(vote(change("lost"), kind=VoteKind.NO, reason="objects"), peer)
-        assert (state(harness), my_change(harness)) == (State.PREPARING, change("lost"))
+        assert state(harness) == State.PREPARING
+        assert my_change(harness) == change("lost")
         assert sent(harness.tick(TIMING.resend_s)) == [("prepare", B), ("prepare", C)]
 
     def test_c3_a_coordinator_never_aborts_its_own_change_after_adopting_it(self) -> None:
@@ -243,13 +251,15 @@ class TestAfterAClaim:
         harness.receive(promise(replace(RECORD, promised=ballot(1), accepted=mine), 7))
         harness.feed(ObjectsStaged(change("mine").position.digest))
         harness.tick(60.0)
-        assert (state(harness), my_change(harness)) == (State.PREPARING, change("mine"))
+        assert state(harness) == State.PREPARING
+        assert my_change(harness) == change("mine")
 
     def test_c3_an_abort_is_proposed_if_the_highest_accepted_value_is_an_abort(self) -> None:
         harness = coordinator_harness(accepted(1, A, "low"))
         harness.feed(submitted("mine", 9.0))
         out = harness.receive(promise(accepted(1, C, None), 2))
-        assert (sent(out), my_change(harness)) == ([("abort", B), ("abort", C)], None)
+        assert sent(out) == [("abort", B), ("abort", C)]
+        assert my_change(harness) is None
         out = harness.receive(vote(None, 2))
         assert [effect.change for effect in only(Aborted, out)] == [change("low")]
 
@@ -300,7 +310,9 @@ class TestDecision:
         harness = preparing()
         out = harness.receive(vote(change("t1")))
         (decide,) = only(Decide, out)
-        assert (decide.change, decide.ballot, [each.node for each in decide.votes]) == (change("t1"), ballot(1), [B])
+        assert decide.change == change("t1")
+        assert decide.ballot == ballot(1)
+        assert [each.node for each in decide.votes] == [B]
         assert ("commit", B) in sent(out)
         assert ("commit", C) in sent(out)
 
@@ -311,7 +323,8 @@ class TestDecision:
         harness = preparing()
         harness.receive(vote(change("t1")))
         out = harness.receive(vote(change("t1")), C)
-        assert (told(out), only(Answer, out)[0].outcome.confirmed) == ([("t1", OutcomeKind.COMMITTED)], 3)
+        assert told(out) == [("t1", OutcomeKind.COMMITTED)]
+        assert only(Answer, out)[0].outcome.confirmed == 3
 
     def test_c4_votes_that_arrive_after_the_next_attempt_began_are_dropped(self) -> None:
         harness = preparing()
@@ -359,8 +372,10 @@ class TestAbort:
     def test_c5_a_new_change_is_aborted_when_its_deadline_expires(self) -> None:
         harness = preparing()
         out = harness.tick(DEADLINE)
-        assert (state(harness), sent(out)) == (State.ABORTING, [("abort", B), ("abort", C)])
-        assert (harness.record.accepted_ballot, my_change(harness)) == (ballot(1, A, 2), None)
+        assert state(harness) == State.ABORTING
+        assert sent(out) == [("abort", B), ("abort", C)]
+        assert harness.record.accepted_ballot == ballot(1, A, 2)
+        assert my_change(harness) is None
 
     def test_c5_a_change_is_aborted_as_soon_as_rejections_make_a_quorum_impossible(self) -> None:
         harness = preparing()
@@ -409,7 +424,9 @@ class TestOwnershipLost:
     def test_c6_ownership_is_lost_when_a_refusal_reports_a_higher_round(self) -> None:
         harness = preparing()
         out = harness.receive(refused(1, 1, 5, C), C)
-        assert (state(harness), sent(out), told(out)) == (State.WAITING, [], [])
+        assert state(harness) == State.WAITING
+        assert sent(out) == []
+        assert told(out) == []
         assert only(Decide, harness.receive(vote(change("t1")))) == []
 
     def test_c6_a_coordinator_loses_its_round_when_the_local_voter_promises_a_higher_ballot(self) -> None:
@@ -434,7 +451,8 @@ class TestOwnershipLost:
         harness.tick(1.0)
         harness.receive(replace(promise(round_=7), committed=change("other").position))
         assert harness.record.in_doubt is not None
-        assert (harness.record.in_doubt.txns, harness.record.in_doubt.base) == (("t1.2",), change("other").position)
+        assert harness.record.in_doubt.txns == ("t1.2",)
+        assert harness.record.in_doubt.base == change("other").position
 
     def test_c6_the_outcome_is_unknown_if_the_change_is_missing_from_local_history(self) -> None:
         harness = preparing()
@@ -508,7 +526,8 @@ class TestTurns:
         harness.feed(submitted("t1", 9.0))
         harness.foreign(PromiseOp(REPOSITORY, ballot(2, C, 0)))
         self.proposes(harness, C)
-        assert (state(harness), harness.record.in_doubt is None) == (State.WAITING, False)
+        assert state(harness) == State.WAITING
+        assert harness.record.in_doubt is not None
         harness.learn(harness.record.in_doubt)  # type: ignore[arg-type]
         assert state(harness) is State.CLAIMING
 
@@ -524,7 +543,9 @@ class TestFailFast:
         harness = coordinator_harness()
         harness.feed(Suspected(frozenset({B, C})))
         out = harness.feed(submitted("t1"))
-        assert (told(out), sent(out), harness.record) == ([("t1", OutcomeKind.ABORTED)], [], RECORD)
+        assert told(out) == [("t1", OutcomeKind.ABORTED)]
+        assert sent(out) == []
+        assert harness.record == RECORD
         assert not only(Answer, out)[0].outcome.sent
 
     def test_c8_suspected_peers_are_not_waited_for(self) -> None:

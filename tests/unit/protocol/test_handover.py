@@ -90,7 +90,9 @@ def test_voters_and_label_survive_a_deletion_and_are_included_in_a_snapshot():
     moved = after(deleted, ChangeKind.HANDOVER, handover=REPLACE)
     change = formed(moved, ChangeKind.CREATE)
     again = moved.applied(change)
-    assert (moved.exists, again.voters, again.labeled) == (False, REPLACE.new, 5)
+    assert moved.exists is False
+    assert again.voters == REPLACE.new
+    assert again.labeled == 5
     text = msgspec.json.encode(Snapshot(again, HistoryEntry(change, None, 0)).page(0))
     assert proved(REPOSITORY, [msgspec.json.decode(text, type=SnapshotPage)], None, {again.position}).register == again
 
@@ -119,11 +121,13 @@ def test_a_queued_push_survives_a_handover_if_its_node_remains_a_voter():
 
 def test_a_queued_push_is_aborted_if_a_handover_replaces_its_node():
     push = outcomes_of("placed 4 3", "handover node-3 h1 1 2 4", "push node-3 t1 main - a")["t1"]
-    assert (push.kind, push.moved) == (OutcomeKind.ABORTED, True)
+    assert push.kind == OutcomeKind.ABORTED
+    assert push.moved is True
 
 
 def test_pushes_continue_if_the_new_voters_are_not_ready():
     outcomes = outcomes_of("placed 3 1", "cut node-1", "handover node-1 h1 1 2 3", "push node-1 t1 main - a")
-    assert (outcomes["h1"].code, outcomes["h1"].sent) == (Reason.NO_QUORUM, False)
+    assert outcomes["h1"].code == Reason.NO_QUORUM
+    assert outcomes["h1"].sent is False
     assert "caught up (1/2)" in outcomes["h1"].reason
     assert outcomes["t1"].position.version == 2

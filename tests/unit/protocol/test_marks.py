@@ -57,7 +57,9 @@ def test_marked_packs_are_skipped_by_a_repack_and_replaced_by_a_sweep(marked: Re
     sweep = replacing(marked, ChangeKind.SWEEP, a, b)
     assert marked.refuses(sweep) is None
     swept = marked.applied(sweep)
-    assert (set(swept.packs), swept.marked, swept.marked_packs) == ({c.name, d.name, pack("new").name}, 4, ())
+    assert set(swept.packs) == {c.name, d.name, pack("new").name}
+    assert swept.marked == 4
+    assert swept.marked_packs == ()
 
 
 def test_the_mark_is_part_of_the_repository_state_until_the_repository_is_deleted(marked: Register) -> None:

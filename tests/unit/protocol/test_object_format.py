@@ -52,12 +52,14 @@ def test_the_first_of_two_concurrent_pushes_sets_the_object_format(first, second
     winner = push("winner", first)
     loser = push("loser", second)
     batch = form(register, [winner, loser])
-    assert (batch.included, batch.left) == ([winner], [loser])
+    assert batch.included == [winner]
+    assert batch.left == [loser]
     mixed = Change(REPO, register.position, ChangeKind.UPDATE, (winner.submitted.request, loser.submitted.request))
     assert "object format" in register.refuses(mixed)
 
     register = register.applied(batch.change)
-    assert (register.object_format, register.takes_any_format) == (first, False)
+    assert register.object_format == first
+    assert register.takes_any_format is False
     assert f"--object-format {second.value}" in form(register, [loser]).rejected[0][1]
 
 

@@ -16,7 +16,8 @@ NODES = [NodeId(f"node-{n}") for n in range(1, 8)]
     ("voters", "most", "block"), [(1, 1, 1), (2, 2, 1), (3, 2, 2), (4, 3, 2), (5, 3, 3), (6, 4, 3), (7, 4, 4)]
 )
 def test_majority_and_blocking_set_sizes_are_correct(voters: int, most: int, block: int) -> None:
-    assert (majority(voters), blocking(voters)) == (most, block)
+    assert majority(voters) == most
+    assert blocking(voters) == block
 
 
 @pytest.mark.parametrize("voters", range(1, 8))

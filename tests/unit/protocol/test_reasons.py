@@ -92,7 +92,9 @@ def test_the_outcome_of_an_older_node_gets_its_codes_and_the_code_of_a_later_nod
     outcome = Outcome(OutcomeKind.REJECTED, "t", reason=moved, rejections=((MAIN, moved),))
     assert over_the_wire(outcome, reason_code=UNSET, ref_codes=UNSET) == outcome
     later = over_the_wire(outcome, reason_code="not-invented-yet", ref_codes=[[MAIN, "nor-this"]])
-    assert (later.code, later.code_of(MAIN), later.reason) == (None, None, "fetch first")
+    assert later.code is None
+    assert later.code_of(MAIN) is None
+    assert later.reason == "fetch first"
 
 
 def test_a_refusal_keeps_its_code_when_causes_are_added():

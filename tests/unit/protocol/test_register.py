@@ -65,7 +65,10 @@ def test_a_change_applies_only_to_its_base() -> None:
 
 def test_a_deletion_adds_a_version_and_preserves_the_voters() -> None:
     gone = ACCESS_REPOSITORY.applied(DELETION)
-    assert (gone.exists, gone.position.version, gone.deleted_at_version, gone.voters) == (False, 2, 2, VOTERS)
+    assert gone.exists is False
+    assert gone.position.version == 2
+    assert gone.deleted_at_version == 2
+    assert gone.voters == VOTERS
     assert reason_of(gone.refuses(pushed(update("main", "-", "a"), register=gone))) is Reason.REPOSITORY_ABSENT
     again = Change(REPOSITORY, gone.position, ChangeKind.CREATE, (Request(TxnId("c"), "alice", A, 0),), str(REPOSITORY), VOTERS)
     assert gone.refuses(again) is None

@@ -169,7 +169,9 @@ def test_the_highest_value_of_each_field_is_restored() -> None:
     newer = Accepted(ballot(3, C), BASE, change("t2"))
     harness.page(A, replace(HELD, promised=ballot(9, A, 0), accepted=older))
     (restore,) = only(Restore, harness.page(C, replace(HELD, promised=ballot(3, C), accepted=newer)))
-    assert (restore.promised, restore.accepted, restore.committed) == (ballot(9, A, 0), newer, BASE)
+    assert restore.promised == ballot(9, A, 0)
+    assert restore.accepted == newer
+    assert restore.committed == BASE
     assert restore.holders == (A, C)
 
 
@@ -181,8 +183,11 @@ def test_a_set_aside_source_supplies_its_accepted_change_but_not_its_history(ver
     harness.enrolled(A, C)
     harness.page(A, HeldRecord(REPOSITORY, FIVE, ballot(9, A, 0), accepted, wrong, set_aside=True))
     (restore,) = only(Restore, harness.page(C, HELD))
-    assert (restore.promised, restore.accepted, restore.committed) == (ballot(9, A, 0), accepted, BASE)
-    assert (restore.voters, restore.holders) == (VOTERS, (C, A))
+    assert restore.promised == ballot(9, A, 0)
+    assert restore.accepted == accepted
+    assert restore.committed == BASE
+    assert restore.voters == VOTERS
+    assert restore.holders == (C, A)
 
 
 def test_the_highest_committed_version_is_restored_if_all_peer_replicas_are_set_aside() -> None:
@@ -198,7 +203,9 @@ def test_a_promise_is_restored_even_if_the_repository_has_no_changes() -> None:
     harness.enrolled(A, C)
     harness.page(A, HeldRecord(REPOSITORY, VOTERS, ballot(4, C, 0), None, ORIGIN))
     (restore,) = only(Restore, harness.page(C))
-    assert (restore.promised, restore.accepted, restore.committed.version) == (ballot(4, C, 0), None, 0)
+    assert restore.promised == ballot(4, C, 0)
+    assert restore.accepted is None
+    assert restore.committed.version == 0
 
 
 def test_nothing_is_restored_while_a_peer_has_an_outdated_incarnation() -> None:

@@ -34,7 +34,8 @@ def test_a_table_equals_a_dictionary_after_random_updates(names: int) -> None:
         for ref, value in changes.items():
             plain.pop(ref, None)
             plain |= {ref: value} if value else {}
-            assert (table.get(ref), ref in table) == (value, value is not None)
+            assert table.get(ref) == value
+            assert (ref in table) == (value is not None)
         assert len(table) == len(plain)
         if step % 1000 == 0:
             kept = [*kept[-9:], (table, dict(plain))]

@@ -58,7 +58,8 @@ class TestClaims:
         assert replies(harness.request(claim(1))) == []
         (reply,) = replies(harness.write())
         assert isinstance(reply, Promise)
-        assert (reply.ballot, harness.record.promised) == (ballot(1, A, 0), ballot(1, A, 0))
+        assert reply.ballot == ballot(1, A, 0)
+        assert harness.record.promised == ballot(1, A, 0)
 
     def test_v1_the_same_claim_gets_the_same_promise(self) -> None:
         harness = voter_harness()
@@ -77,7 +78,8 @@ class TestClaims:
         (reply,) = replies(harness.request(claim(2, C), C))
         assert isinstance(reply, Promise)
         assert reply.accepted is not None
-        assert (reply.accepted.change, reply.committed) == (ONE, BASE)
+        assert reply.accepted.change == ONE
+        assert reply.committed == BASE
 
     def test_c7_a_voter_briefly_delays_a_rival_claim_after_accepting_a_change(self) -> None:
         harness = voter_harness()
@@ -112,7 +114,8 @@ class TestPrepares:
         assert replies(harness.request(prepare(ONE))) == []
         (reply,) = replies(harness.write())
         assert isinstance(reply, Vote)
-        assert (reply.kind, reply.position) == (VoteKind.YES, ONE.position)
+        assert reply.kind == VoteKind.YES
+        assert reply.position == ONE.position
         assert harness.record.in_doubt == ONE
 
     def test_v2_a_lower_ballot_is_refused(self) -> None:
@@ -139,7 +142,8 @@ class TestPrepares:
         harness.request(claim(4, C), C)
         (reply,) = replies(harness.feed(ObjectsStaged(PACKED.position.digest)))
         assert isinstance(reply, Refused)
-        assert (harness.record.promised, harness.record.accepted) == (ballot(4, C, 0), None)
+        assert harness.record.promised == ballot(4, C, 0)
+        assert harness.record.accepted is None
 
     def test_v2_a_prepare_is_refused_if_a_higher_promise_arrives_between_check_and_write(self) -> None:
         harness = voter_harness()
@@ -148,7 +152,8 @@ class TestPrepares:
         harness.waiting.insert(0, PromiseOp(REPOSITORY, ballot(4, C, 0)))
         (reply,) = replies(harness.write())
         assert isinstance(reply, Refused)
-        assert (reply.promised, harness.record.accepted) == (ballot(4, C, 0), None)
+        assert reply.promised == ballot(4, C, 0)
+        assert harness.record.accepted is None
 
     def test_v2_a_change_found_in_history_is_reported_as_already_committed(self) -> None:
         harness = voter_harness()
@@ -159,7 +164,8 @@ class TestPrepares:
         harness = voter_harness()
         harness.learn(ONE)
         reply = one_vote(harness, prepare(change("other")))
-        assert (reply.kind, reply.committed) == (VoteKind.BEHIND_COORDINATOR, ONE.position)
+        assert reply.kind == VoteKind.BEHIND_COORDINATOR
+        assert reply.committed == ONE.position
 
     def test_v2_a_voter_commits_its_accepted_change_when_the_next_change_builds_on_it(self) -> None:
         harness = voter_harness()
@@ -172,13 +178,15 @@ class TestPrepares:
         harness.request(prepare(ONE))
         other = change("other")
         out = harness.request(prepare(change("t2", other.position), attempt=2))
-        assert (replies(out), only(CatchUp, out)[0].known_committed) == ([], other.position)
+        assert replies(out) == []
+        assert only(CatchUp, out)[0].known_committed == other.position
         assert harness.register.position == BASE
 
     def test_v2_a_lagging_voter_catches_up_before_it_votes(self) -> None:
         harness = voter_harness()
         out = harness.request(prepare(TWO))
-        assert (replies(out), [effect.version for effect in only(CatchUp, out)]) == ([], [2])
+        assert replies(out) == []
+        assert [effect.version for effect in only(CatchUp, out)] == [2]
         (reply,) = replies(harness.learn(ONE))
         assert isinstance(reply, Vote)
         assert reply.kind is VoteKind.YES
@@ -195,7 +203,8 @@ class TestPrepares:
         harness = voter_harness()
         out = harness.request(prepare(PACKED))
         assert only(StageObjects, out)[0].change == PACKED
-        assert (replies(out), harness.record.accepted) == ([], None)
+        assert replies(out) == []
+        assert harness.record.accepted is None
         (reply,) = replies(harness.feed(ObjectsStaged(PACKED.position.digest)))
         assert isinstance(reply, Vote)
         assert reply.kind is VoteKind.YES
@@ -205,7 +214,8 @@ class TestPrepares:
         harness.request(prepare(PACKED))
         (reply,) = replies(harness.feed(ObjectsStaged(PACKED.position.digest, "disk full")))
         assert isinstance(reply, Vote)
-        assert (reply.kind, reply.reason) == (VoteKind.NO, "disk full")
+        assert reply.kind == VoteKind.NO
+        assert reply.reason == "disk full"
 
     @pytest.mark.parametrize(
         ("wrong", "words"),
@@ -242,7 +252,8 @@ class TestPrepares:
         harness.request(prepare(ONE))
         (reply,) = replies(harness.feed(Written(harness.waiting[0], WriteVerdict.REFUSED, RECORD)))
         assert isinstance(reply, Vote)
-        assert (reply.kind, reply.reason) == (VoteKind.NO, "its journal refused the write")
+        assert reply.kind == VoteKind.NO
+        assert reply.reason == "its journal refused the write"
 
     def test_the_number_of_waiting_requests_is_limited(self) -> None:
         harness = voter_harness()
@@ -293,7 +304,8 @@ class TestCommits:
     def test_v3_a_voter_does_not_commit_its_accepted_change_when_a_different_change_commits(self) -> None:
         harness = voter_harness(in_doubt())
         out = harness.request(commit(change("other")))
-        assert (harness.record.committed, len(only(CatchUp, out))) == (BASE, 1)
+        assert harness.record.committed == BASE
+        assert len(only(CatchUp, out)) == 1
 
     def test_v3_missing_history_is_fetched(self) -> None:
         harness = voter_harness()
@@ -308,9 +320,12 @@ class TestAborts:
         harness = voter_harness()
         harness.request(prepare(ONE))
         reply = one_vote(harness, abort())
-        assert (reply.kind, reply.none, reply.position) == (VoteKind.YES, True, BASE)
+        assert reply.kind == VoteKind.YES
+        assert reply.none is True
+        assert reply.position == BASE
         assert harness.record.accepted is not None
-        assert (harness.record.accepted.change, harness.record.accepted_ballot) == (None, ballot(1, A, 2))
+        assert harness.record.accepted.change is None
+        assert harness.record.accepted_ballot == ballot(1, A, 2)
         assert isinstance(replies(harness.request(prepare(ONE)))[0], Refused)
 
     def test_v4_an_abort_discards_the_staged_objects(self) -> None:
@@ -359,7 +374,8 @@ class TestDoubt:
         harness.request(claim(2, C), C, now=0.1)
         out = harness.feed(SetAside(Cause.HISTORY, "alarm"))
         assert isinstance(replies(out)[0], Refused)
-        assert (wake_times(harness.tick(9.0)), only(Settle, harness.tick(9.0))) == ([], [])
+        assert wake_times(harness.tick(9.0)) == []
+        assert only(Settle, harness.tick(9.0)) == []
 
     def test_a_voter_with_nothing_in_doubt_schedules_no_wake_up(self) -> None:
         harness = voter_harness()

@@ -35,7 +35,9 @@ async def delegated_and_lost(cluster):
     cluster[B].wipe()
     cluster.network.rule = lambda *_: HOP_S
     told = await pushing
-    assert (told.kind, told.base, (await first).kind) == (UNKNOWN, Base(NAME.key, DELEGATED + 2), COMMITTED)
+    assert told.kind == UNKNOWN
+    assert told.base == Base(NAME.key, DELEGATED + 2)
+    assert (await first).kind == COMMITTED
     return told, held[0]
 
 
@@ -72,10 +74,12 @@ async def test_a_retried_push_can_be_looked_up_by_its_old_or_new_id():
         told, delegation = await delegated_and_lost(cluster)
         await cluster.push(A, 3, 2)
         done = await deliver(cluster, structs.replace(delegation, tries=2))
-        assert (done.txn, done.position.version) == (f"{told.txn}.2", 5)
+        assert done.txn == f"{told.txn}.2"
+        assert done.position.version == 5
         for txn in (done.txn, told.txn):
             record = await ask(cluster, C, replace(told, txn=txn))
-            assert (record.outcome, record.position) == (COMMITTED, done.position)
+            assert record.outcome == COMMITTED
+            assert record.position == done.position
 
 
 @simulated

@@ -95,7 +95,8 @@ async def test_a_delegated_push_commits_exactly_once_if_the_owner_fails(fault, s
             await until(lambda: sender.in_doubt and txn in sender.voter.record.in_doubt.txns, 1, 0.001)
             await cluster[A].crash()
         outcome = await pushing
-        assert (outcome.kind, outcome.txn) == (OutcomeKind.COMMITTED, txn if sent else f"{txn}.2")
+        assert outcome.kind == OutcomeKind.COMMITTED
+        assert outcome.txn == (txn if sent else f"{txn}.2")
         assert cluster[B].clock.now() - began_at < Timing().recall_s + Timing().hold_s + 15 * HOP_S
 
         await cluster.push(B, 0, 7, ref=RefName("refs/heads/topic"))  # a duplicate of the push would now be valid

@@ -27,7 +27,8 @@ async def test_c13_a_node_that_owes_a_vote_does_not_claim_early(monkeypatch: pyt
 
         monkeypatch.setattr(replica, "request", announce_during_the_vote)
         assert (await cluster.push(A, 2, 1, content=b"second")).kind is OutcomeKind.COMMITTED
-        assert (allowed, replica.coordinator.last_round) == ([True], last_round)
+        assert allowed == [True]
+        assert replica.coordinator.last_round == last_round
 
         await cluster.settle(3)
         replica.expect_push()

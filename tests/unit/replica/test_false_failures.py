@@ -73,7 +73,10 @@ async def test_a_push_that_is_checked_again_is_neither_reported_as_rejected_nor_
         submit = replica.submit
         monkeypatch.setattr(replica, "submit", rejecting_once)
         outcome = await forwarded_push(cluster)
-        assert (outcome.kind, outcome.txn, attempts, seen) == (COMMITTED, TXN, [True, False], [UNKNOWN])
+        assert outcome.kind == COMMITTED
+        assert outcome.txn == TXN
+        assert attempts == [True, False]
+        assert seen == [UNKNOWN]
 
 
 @pytest.mark.parametrize("forwarded", [False, True])
@@ -91,7 +94,8 @@ async def test_renames_and_sweeps_share_one_limit_on_submissions_and_time_and_on
         began_at = cluster[A].clock.now()
         monkeypatch.setattr(await cluster[A].replica(), "submit", rejecting)
         outcome = await (forwarded_push(cluster) if forwarded else cluster.push(A, 1))
-        assert (outcome.code, len(attempts)) == (Reason.GC_BEGAN, SUBMISSIONS_MAX)
+        assert outcome.code == Reason.GC_BEGAN
+        assert len(attempts) == SUBMISSIONS_MAX
         assert len({each.request.txn for each in attempts}) == (1 if forwarded else SUBMISSIONS_MAX)
         assert [each.tries for each in attempts] == ([1, 2, 3] if forwarded else [1, 1, 1]), "an aborted ID is not used again"
         assert [each.patient_until for each in attempts] == pytest.approx([began_at + 60] * SUBMISSIONS_MAX, abs=0.1)

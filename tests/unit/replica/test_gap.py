@@ -115,7 +115,8 @@ async def test_a_replica_waits_for_a_lost_pack_unless_the_repository_is_deleted(
         cluster[B].store.failures["stage_downloaded"] = PackRefused("a test says so")
         await cluster.settle(60)
         replica = await cluster[B].replica()
-        assert (replica.aside, replica.applied) == (None, 1)
+        assert replica.aside is None
+        assert replica.applied == 1
         if deleted:
             assert (await cluster.delete(A)).kind is COMMITTED
         else:

@@ -154,7 +154,8 @@ async def test_a_former_voter_does_not_act_as_a_voter_while_it_receives_a_new_co
         await cluster.begin_move()
         await cluster.moved()
         moved = (await claim()).moved
-        assert (moved.voters, moved.committed.version) == (cluster.voters(), 3)
+        assert moved.voters == cluster.voters()
+        assert moved.committed.version == 3
 
         cluster.lose(lambda _, to, message: about(message, Download))
         await cluster.move_back()
@@ -254,7 +255,9 @@ async def test_writes_at_a_replaced_voter_are_forwarded_once():
         cluster[leaver].runtime.cluster.locator.pins[NAME.key] += 1
         lost = cluster.lose(lambda _, to, message: isinstance(message, Delegated))
         unknown = await cluster.push(leaver, 901, 900)
-        assert (unknown.kind, unknown.base, lost["Delegated"]) == (OutcomeKind.UNKNOWN, None, 1)
+        assert unknown.kind == OutcomeKind.UNKNOWN
+        assert unknown.base is None
+        assert lost["Delegated"] == 1
         assert await cluster.main(cluster.first) == 901
         assert leaver in cluster.holders(), "a request still uses the copy"
 

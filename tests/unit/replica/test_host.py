@@ -61,7 +61,8 @@ def test_a_client_gets_an_unknown_outcome_if_its_coordinator_raises(event: type,
             breaks(replica, "coordinator", event, also)
             outcome = await asyncio.wait_for(cluster.push(B, 1), 10)
             if (event, also) == (Received, Tick):  # the coordinator reports that it failed before sending anything
-                assert (outcome.kind, outcome.sent) == (ABORTED, False)
+                assert outcome.kind == ABORTED
+                assert outcome.sent is False
             else:
                 assert outcome.kind is UNKNOWN
                 assert "internal error" in outcome.reason

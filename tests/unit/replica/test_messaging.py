@@ -88,7 +88,8 @@ def test_a_prepare_is_answered_only_once_and_a_yes_vote_is_signed(node: Node) ->
     node.messages.reply(request, yes)
     node.messages.reply(request, yes)
     node.messages.refuse_all("stopping")
-    assert (node.replies, node.messages.owed) == ([(B, "7", replace(signed(yes, A), held_ms=7.0, disk_ms=5.0))], 0)
+    assert node.replies == [(B, "7", replace(signed(yes, A), held_ms=7.0, disk_ms=5.0))]
+    assert node.messages.owed == 0
 
 
 def test_a_certificate_is_valid_only_with_a_quorum_of_signed_votes(node: Node) -> None:

@@ -88,7 +88,8 @@ async def test_j2_f1_a_full_disk_delays_both_the_commit_and_its_ref_updates() ->
         full_after_accepting(cluster, C)
         assert (await cluster.push(A, 1, content=b"first")).kind is COMMITTED
         await cluster.settle(5)
-        assert (written(cluster, C), on_disk(cluster, C)) == (1, None)
+        assert written(cluster, C) == 1
+        assert on_disk(cluster, C) is None
         assert (await cluster[C].replica()).busy, "J3: it stays in memory"
         assert await cluster.main(C, Consistency.LOCAL) == 0, "reads get what git can serve"
         await fetched(cluster, C, Consistency.LOCAL)
@@ -96,7 +97,8 @@ async def test_j2_f1_a_full_disk_delays_both_the_commit_and_its_ref_updates() ->
         cluster.network.rule = lambda sender, to, message: 0.001
         cluster[C].journal.failure = None
         await cluster.settle(10)
-        assert (written(cluster, C), on_disk(cluster, C)) == (3, oid(2))
+        assert written(cluster, C) == 3
+        assert on_disk(cluster, C) == oid(2)
 
 
 @simulated
@@ -113,7 +115,8 @@ async def test_j2_a_replica_stops_voting_if_a_commit_fails_with_a_storage_error(
         journal._write = failing
         assert (await cluster.push(A, 1, content=b"first")).kind is COMMITTED
         outcome = await cluster.push(A, 2, 1, content=b"second")
-        assert (outcome.kind, outcome.confirmed) == (COMMITTED, 2)
+        assert outcome.kind == COMMITTED
+        assert outcome.confirmed == 2
         await cluster.settle(10)
         assert "version 2 cannot be written" in str((await cluster[C].replica()).aside)
         assert on_disk(cluster, C) is None, "F1"
@@ -135,7 +138,8 @@ async def test_f2_every_node_can_serve_a_fetch_right_after_a_push() -> None:
         for node in NODES:
             assert on_disk(cluster, node) is None
             await fetched(cluster, node)
-            assert (on_disk(cluster, node), written(cluster, node)) == (oid(1), 2)
+            assert on_disk(cluster, node) == oid(1)
+            assert written(cluster, node) == 2
 
 
 @simulated
@@ -144,7 +148,8 @@ async def test_f2_files_are_written_while_a_client_reads_the_refs() -> None:
         await cluster.push(A, 1, content=b"first")
         cluster[B].service.fetches.expect_fetch(await cluster.read(B))
         await cluster.settle(SYNC_DELAY_S / 10)
-        assert (on_disk(cluster, B), on_disk(cluster, C)) == (oid(1), None)
+        assert on_disk(cluster, B) == oid(1)
+        assert on_disk(cluster, C) is None
 
 
 @simulated
@@ -231,7 +236,8 @@ async def test_a_push_is_rejected_if_its_repository_is_recreated_during_the_uplo
 
         store.receive = slow
         outcome = await cluster.push(A, 2, content=b"stands on the first")
-        assert (outcome.kind, "created again" in outcome.reason) == (OutcomeKind.REJECTED, True)
+        assert outcome.kind == OutcomeKind.REJECTED
+        assert "created again" in outcome.reason
 
 
 @simulated

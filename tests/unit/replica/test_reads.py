@@ -189,7 +189,8 @@ async def test_reads_continue_while_the_broker_is_down() -> None:
         cluster.network.without_broker(A, B, C)
         await cluster.settle(2)
         refused = await cluster.push(A, 2, 1)
-        assert (refused.kind, refused.sent) == (OutcomeKind.ABORTED, False)
+        assert refused.kind == OutcomeKind.ABORTED
+        assert refused.sent is False
         assert [await cluster.main(node) for node in (A, B, C)] == [1, 1, 1]
         cluster.network.without_broker()
         await cluster.settle(1)

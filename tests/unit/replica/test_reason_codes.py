@@ -16,7 +16,8 @@ async def test_each_refused_ref_has_its_code_in_the_outcome_and_in_the_record_th
         outcome = await push_to(cluster[A].service, NAME, commands)
         assert [outcome.code_of(each.ref) for each in commands] == [Reason.REF_MOVED, Reason.REF_ABSENT]
         record = await cluster[B].service.outcomes.transaction(outcome.txn, by=OPERATOR)
-        assert (record.reason_code, dict(record.ref_codes)) == ("ref-moved", {MAIN: "ref-moved", commands[1].ref: "ref-absent"})
+        assert record.reason_code == "ref-moved"
+        assert dict(record.ref_codes) == {MAIN: "ref-moved", commands[1].ref: "ref-absent"}
 
 
 @simulated
@@ -27,5 +28,7 @@ async def test_a_missing_quorum_has_one_code_whether_or_not_the_peers_are_suspec
         await asyncio.sleep(10)
         assert cluster[A].runtime.cluster.peers.suspected == {B, C}
         second = await cluster.push(A, 1)
-        assert (first.sent, second.sent, second.kind) == (True, False, OutcomeKind.ABORTED)
+        assert first.sent is True
+        assert second.sent is False
+        assert second.kind == OutcomeKind.ABORTED
         assert first.code is second.code is Reason.NO_QUORUM

@@ -25,13 +25,17 @@ async def test_every_node_reports_a_committed_transaction_with_its_votes_and_pha
         await cluster.settle(1)
         for node in (A, B, C):
             record = await record_of(cluster, node, outcome.txn)
-            assert (record.outcome, record.position, record.node) == (COMMITTED, outcome.position, A)
+            assert record.outcome == COMMITTED
+            assert record.position == outcome.position
+            assert record.node == A
             assert {vote.node for vote in record.votes if vote.vote == "yes"} == {A, B, C}
             assert {"queue", "prepare", "decide"} <= record.phases_ms.keys()
         await cluster[A].crash()
         await cluster.settle(3)
         record = await record_of(cluster, B, outcome.txn)
-        assert (record.outcome, len(record.votes)) == (COMMITTED, 2), "from history, the certificate's votes"
+        # From history, the certificate's votes.
+        assert record.outcome == COMMITTED
+        assert len(record.votes) == 2
 
 
 @simulated
@@ -72,7 +76,8 @@ async def test_the_receiving_node_eventually_records_the_outcome_of_an_undecided
         outcome = await cluster.push(A, 1, content=b"x")
         assert outcome.kind is UNKNOWN
         record = await record_of(cluster, A, outcome.txn)
-        assert (record.outcome, record.settled_by) == (UNKNOWN, "")
+        assert record.outcome == UNKNOWN
+        assert record.settled_by == ""
         cluster.network.rule = lambda sender, to, message: QUICK
         await cluster.settle()
         record = await record_of(cluster, A, outcome.txn)
@@ -170,7 +175,8 @@ async def test_an_abort_can_be_looked_up_while_the_original_node_is_down() -> No
         assert await cluster.main(C) == 0
         for node in (B, C):
             record = await record_of(cluster, node, txn)
-            assert (record.outcome, record.node) == (ABORTED, A)
+            assert record.outcome == ABORTED
+            assert record.node == A
             assert "blocking set" in record.settled_by
         await cluster[A].start()
         await cluster.settle()

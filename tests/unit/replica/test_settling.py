@@ -44,7 +44,8 @@ async def test_a_push_is_aborted_for_good_if_no_surviving_node_received_it() -> 
         prepare = next(message for *_, message in reversed(cluster.network.log) if isinstance(message, Prepare))
         for node in (B, C):
             record = await ask(cluster, node, told)
-            assert (record.outcome, "blocking set" in record.settled_by) == (ABORTED, True)
+            assert record.outcome == ABORTED
+            assert "blocking set" in record.settled_by
         for node in (B, C):
             (await cluster[node].replica()).request(A, "late", prepare)
         await cluster[A].start()
@@ -70,7 +71,8 @@ async def test_without_a_majority_the_outcome_stays_unknown() -> None:
         told = await unknown_that_nobody_got(cluster)
         await cluster[C].crash()
         record = await ask(cluster, B, told)
-        assert (record.outcome, "needs 2 of 3 voters" in record.reason) == (UNKNOWN, True)
+        assert record.outcome == UNKNOWN
+        assert "needs 2 of 3 voters" in record.reason
 
 
 @simulated
@@ -81,7 +83,10 @@ async def test_a_push_is_reported_as_committed_if_one_surviving_voter_accepted_i
         await lose_disk(cluster, A)
         record = await ask(cluster, B, told)
         assert record.position is not None
-        assert (told.kind, record.outcome, record.position.version, await cluster.main(B)) == (UNKNOWN, COMMITTED, 2, 1)
+        assert told.kind == UNKNOWN
+        assert record.outcome == COMMITTED
+        assert record.position.version == 2
+        assert await cluster.main(B) == 1
 
 
 @simulated
@@ -96,7 +101,9 @@ async def test_an_abort_of_an_earlier_push_does_not_prove_that_a_later_push_was_
         await asyncio.sleep(0.5)
         await cluster[A].crash()
         told = await pushing
-        assert (told.kind, told.txn, told.base) == (UNKNOWN, txn, Base(NAME.key, 1))
+        assert told.kind == UNKNOWN
+        assert told.txn == txn
+        assert told.base == Base(NAME.key, 1)
         lose(cluster, lambda sender, to, message: isinstance(message, Claim | Abort))
         assert (await ask(cluster, B, told)).outcome is UNKNOWN
         lose(cluster, lambda sender, to, message: C in (sender, to))
@@ -113,7 +120,8 @@ async def test_an_abort_accepted_only_locally_does_not_settle_a_push() -> None:
         assert (await ask(cluster, B, told)).outcome is UNKNOWN
         accepted = (await cluster[B].replica()).voter.record.accepted
         assert accepted is not None
-        assert (accepted.ballot.node, accepted.change) == (B, None)
+        assert accepted.ballot.node == B
+        assert accepted.change is None
 
 
 @pytest.mark.parametrize("how", ["its time is over", "its node stops"])
@@ -133,7 +141,9 @@ async def test_a_retried_push_reports_the_id_and_base_of_its_last_attempt(how: s
             await asyncio.wait([pushing])
         await lose_disk(cluster, A)
         told = await pushing
-        assert (told.kind, told.txn, told.base) == (UNKNOWN, f"{first}.2", Base(NAME.key, 2))
+        assert told.kind == UNKNOWN
+        assert told.txn == f"{first}.2"
+        assert told.base == Base(NAME.key, 2)
         assert (await ask(cluster, B, told)).outcome is COMMITTED
         assert await cluster.main(B) == 1
 
@@ -154,7 +164,8 @@ async def test_unknown_outcomes_can_be_resolved_across_creations_and_deletions()
     async with InProcessCluster() as cluster:
         lose(cluster, lambda sender, to, message: isinstance(message, Prepare | Abort))
         creation = await cluster.create(A)
-        assert (creation.kind, creation.base) == (UNKNOWN, Base(NAME.key, 0))
+        assert creation.kind == UNKNOWN
+        assert creation.base == Base(NAME.key, 0)
         await lose_disk(cluster, A)
         assert (await ask(cluster, B, creation)).outcome is ABORTED
         await cluster[A].start()

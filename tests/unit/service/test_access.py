@@ -142,7 +142,8 @@ async def test_clients_that_queue_behind_a_failing_query_do_not_wait_twice() -> 
         first = asyncio.create_task(answer(cluster, C, "eve-read"))
         await asyncio.sleep(0.2)
         began_at = clock.now()
-        assert (await answer(cluster, C, "bob-read"), await first) == (Ruling.UNKNOWN, Ruling.UNKNOWN)
+        assert await answer(cluster, C, "bob-read") == Ruling.UNKNOWN
+        assert await first == Ruling.UNKNOWN
         assert lost
         assert clock.now() - began_at == pytest.approx(QUERY_TIMEOUT_S, abs=0.01)
 
@@ -260,7 +261,8 @@ async def test_both_times_are_possible_if_two_clocks_disagree() -> None:
         cluster[B].clock.ahead_ms = YEAR_MS
         await asyncio.sleep(2)
         for time in (cluster[node].service.access.time for node in (A, B)):
-            assert (time.earliest.date(), time.latest.date()) == (today, today + timedelta(days=366))
+            assert time.earliest.date() == today
+            assert time.latest.date() == today + timedelta(days=366)
 
 
 @simulated
@@ -286,8 +288,15 @@ async def test_the_access_log_shows_each_record_before_and_after_a_change() -> N
             since = page.next
         assert len(pages) == 3, "one of them is the creation of the register"
         first, second = (change for page in pages for change in page)
-        assert (first.actor, first.node, first.name, first.before, first.after) == ("operator/node-1", A, "bob", None, User())
-        assert (second.actor, second.node, second.before, second.after) == ("operator/node-2", B, User(), User(admin=True))
+        assert first.actor == "operator/node-1"
+        assert first.node == A
+        assert first.name == "bob"
+        assert first.before is None
+        assert first.after == User()
+        assert second.actor == "operator/node-2"
+        assert second.node == B
+        assert second.before == User()
+        assert second.after == User(admin=True)
 
 
 # ---------------------------------------------------------------- races and abuse

@@ -200,6 +200,7 @@ async def test_a_request_waits_behind_slow_work_for_as_long_as_that_work_is_know
         "pushes", at_once=1, at_once_each=1, waiting=8, wait_s=5, advances=lambda _: LoopClock().now() < until_at
     )
     first, second, third = await asyncio.gather(*(work(through, ONE, s, done) for s in (9, 30, 1)), return_exceptions=True)
-    assert (first, second) == (None, None)
+    assert first is None
+    assert second is None
     assert isinstance(third, Busy)
     assert "waited 15 s" in str(third)

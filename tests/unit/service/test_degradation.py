@@ -58,10 +58,13 @@ async def test_a_stalled_disk_is_noticed_before_its_write_ends_and_recovers_in_a
         assert (await cluster.push(A, 1)).kind is OutcomeKind.COMMITTED
         await until(lambda: stand_ins(cluster), 1.0, 0.05)
         await asyncio.sleep(IDLE_S)
-        assert (stand_ins(cluster), failing_probes(cluster)) == ({C: {A, B}}, set())
+        assert stand_ins(cluster) == {C: {A, B}}
+        assert failing_probes(cluster) == set()
         assert cluster[C].service.status.state().problem.startswith("disk slow: a write takes 5.0 s")
         assert Figures.of(cluster[C].runtime)("degraded", cause="disk_slow") == 1
-        assert (made.count(A), made.count(B)) == (1, 1), "healthy nodes measure only to confirm a suspicion"
+        # Healthy nodes measure only to confirm a suspicion.
+        assert made.count(A) == 1
+        assert made.count(B) == 1
 
         cluster[C].journal.write_s = 0.0
         await until(lambda: not stand_ins(cluster), 30, 0.5)
@@ -97,7 +100,8 @@ async def test_equally_slow_nodes_never_forward_even_if_only_one_has_written(mon
             if number == 300:
                 assert len(made) <= 6, "the measurements end once all nodes know their delay"
                 pushing = asyncio.create_task(cluster.push(A, 1))
-            assert (stand_ins(cluster), failing_probes(cluster)) == ({}, set())
+            assert stand_ins(cluster) == {}
+            assert failing_probes(cluster) == set()
             await asyncio.sleep(0.1)
         await pushing
 
@@ -111,7 +115,9 @@ async def test_two_slow_nodes_forward_to_the_fast_one_and_stop_when_it_dies():
         assert stand_ins(cluster) == {B: {A}, C: {A}}
         await cluster[A].crash()
         await asyncio.sleep(10)
-        assert (cause(cluster, B), stand_ins(cluster), failing_probes(cluster)) == (None, {}, set())
+        assert cause(cluster, B) is None
+        assert stand_ins(cluster) == {}
+        assert failing_probes(cluster) == set()
 
 
 @simulated
@@ -130,7 +136,9 @@ async def test_full_nodes_stay_in_the_load_balancer_together_but_not_alone():
     async with cluster_with_repository() as cluster:
         fill(cluster, A, B, C)
         await asyncio.sleep(10)
-        assert (cause(cluster, A), stand_ins(cluster), failing_probes(cluster)) == (Cause.DISK_FULL, {}, set())
+        assert cause(cluster, A) == Cause.DISK_FULL
+        assert stand_ins(cluster) == {}
+        assert failing_probes(cluster) == set()
         await cluster[B].crash()
         await cluster[C].crash()
         await until(lambda: failing_probes(cluster) == {A}, 10, 0.5)
@@ -146,7 +154,8 @@ async def test_a_full_node_fails_its_probe_beside_nodes_of_an_earlier_release(mo
     monkeypatch.setattr(PeerHeartbeats, "pong", without_condition)
     async with cluster_with_repository() as cluster:
         fill(cluster, C)
-        assert (stand_ins(cluster), failing_probes(cluster)) == ({}, {C})
+        assert stand_ins(cluster) == {}
+        assert failing_probes(cluster) == {C}
 
 
 @simulated
@@ -157,9 +166,12 @@ async def test_a_node_forwards_for_a_lagging_replica_and_is_degraded_if_the_lag_
         cluster.network.rule = lambda sender, to, message: None if isinstance(message, History) else 0.001
         await cluster[C].start()
         await asyncio.sleep(5)
-        assert (cause(cluster, C), stand_ins(cluster)) == (None, {C: {A, B}})
+        assert cause(cluster, C) is None
+        assert stand_ins(cluster) == {C: {A, B}}
         await asyncio.sleep(10)
-        assert (cause(cluster, C), failing_probes(cluster)) == (Cause.BEHIND, set())
+        assert cause(cluster, C) == Cause.BEHIND
+        assert failing_probes(cluster) == set()
         cluster.network.rule = lambda sender, to, message: 0.001
         await asyncio.sleep(30)
-        assert (cause(cluster, C), stand_ins(cluster)) == (None, {})
+        assert cause(cluster, C) is None
+        assert stand_ins(cluster) == {}

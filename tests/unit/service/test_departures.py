@@ -79,7 +79,9 @@ async def test_a_successor_joins_the_rule_and_is_told_what_else_it_needs():
         await service.departures.settle(OPERATOR, departure, "")
         await service.access.refresh()
         now = service.access.state.named(WEB.key)
-        assert (now.grants, now.protect.keys(), now.protect["refs/heads/a"].push) == ({}, rules.keys(), ("bob", "eve"))
+        assert now.grants == {}
+        assert now.protect.keys() == rules.keys()
+        assert now.protect["refs/heads/a"].push == ("bob", "eve")
 
 
 @simulated
@@ -101,7 +103,9 @@ async def test_tokens_and_members_in_parts_are_found_revoked_and_cleaned_up():
         await cluster.settle()
         now = service.access.state
         assert {token.by for token in now.named(WEB.key).tokens.values()} == {"ada/all"}
-        assert (len(now.members("big")), now.members("big")["eve"], now.groups_of("bob")) == (151, "admin", [])
+        assert len(now.members("big")) == 151
+        assert now.members("big")["eve"] == "admin"
+        assert now.groups_of("bob") == []
 
 
 @simulated
@@ -123,9 +127,11 @@ async def test_the_daily_pass_cleans_up_if_the_node_that_removed_a_name_crashes(
         await cluster[A].crash()
         await cluster.settle()
         access = cluster[B].service.access
-        assert (access.state.record("bob"), access.state.groups_of("bob")) == (Removed(), ["acme", "qa"])
+        assert access.state.record("bob") == Removed()
+        assert access.state.groups_of("bob") == ["acme", "qa"]
         await asyncio.sleep(cleanup.FIRST_PASS_S)
-        assert (access.state.groups_of("bob"), access.state.named(WEB.key).grants) == ([], {})
+        assert access.state.groups_of("bob") == []
+        assert access.state.named(WEB.key).grants == {}
 
 
 @simulated
@@ -141,7 +147,8 @@ async def test_an_aborted_cleanup_is_repeated_within_seconds(monkeypatch):
         monkeypatch.setattr(cleanup, "write_in_steps", write)
         assert (await cluster[B].service.edits.edit(OPERATOR, {"bob": None})).kind is OutcomeKind.COMMITTED
         await cluster.settle(30)
-        assert (failures, cluster[A].service.access.state.groups_of("bob")) == ([], [])
+        assert failures == []
+        assert cluster[A].service.access.state.groups_of("bob") == []
 
 
 @simulated
@@ -210,7 +217,8 @@ async def test_credentials_in_the_trash_are_shown_and_stay_settled_after_an_unde
         heirs = set() if revoke else {"eve/from-bob"}
         old = now.named("acme/old")
         assert {each.by for each in old.tokens.values()} == {"ada/all"} | heirs
-        assert ({each.by for each in old.keys.values()}, len(old.tokens)) == (heirs, count // 2 if revoke else count)
+        assert {each.by for each in old.keys.values()} == heirs
+        assert len(old.tokens) == (count // 2 if revoke else count)
         assert bool(now.token(Credential.of("t1-read").sha256)) != revoke
         assert now.token(Credential.of("namesake-read").sha256).holder == WEB.key
 

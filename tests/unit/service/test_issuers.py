@@ -209,7 +209,8 @@ async def test_keys_without_an_id_are_accepted_and_can_be_replaced(node, publish
     node.clock.at += 1
     assert await node.answer(after) is Ruling.UNKNOWN
     node.clock.at += AGAIN_S
-    assert (await node.answer(after), await node.answer(before)) == (Ruling.ALLOWED, Ruling.UNIDENTIFIED)
+    assert await node.answer(after) == Ruling.ALLOWED
+    assert await node.answer(before) == Ruling.UNIDENTIFIED
 
 
 async def test_optional_forms_of_claims_and_a_large_key_set_are_accepted(node):

@@ -40,7 +40,9 @@ async def test_uploads_that_finish_together_are_batched() -> None:
     async with one_repository() as cluster:
         await asyncio.gather(*(upload(cluster, A, b"%d" % n) for n in range(10)), cluster.push(A, 1))
         register = await cluster.read(B)
-        assert (len(register.files), register.files.size_bytes, len(register.refs)) == (10, 10, 1)
+        assert len(register.files) == 10
+        assert register.files.size_bytes == 10
+        assert len(register.refs) == 1
         assert register.position.version < 9
 
 
@@ -72,7 +74,8 @@ async def test_a_node_applies_a_change_even_if_a_large_file_is_missing() -> None
         assert [box.service.status.state().lfs_missing for box in cluster.boxes.values()] == [0, 0, 1]
         cluster[C].store.files.failure = None
         await cluster.settle(40)
-        assert (holders(cluster), cluster[C].service.status.state().lfs_missing) == ({A, B, C}, 0)
+        assert holders(cluster) == {A, B, C}
+        assert cluster[C].service.status.state().lfs_missing == 0
 
 
 @simulated
@@ -86,9 +89,11 @@ async def test_a_file_counts_as_missing_while_it_is_being_fetched() -> None:
         await cluster[C].start()
         assert cluster[C].service.status.state().lfs_missing is None
         await cluster.settle(30)
-        assert (cluster[C].service.status.state().member_state, cluster[C].service.status.state().lfs_missing) == ("member", 1)
+        assert cluster[C].service.status.state().member_state == "member"
+        assert cluster[C].service.status.state().lfs_missing == 1
         await cluster.settle(60)
-        assert (holders(cluster), cluster[C].service.status.state().lfs_missing) == ({A, B, C}, 0)
+        assert holders(cluster) == {A, B, C}
+        assert cluster[C].service.status.state().lfs_missing == 0
 
 
 @pytest.mark.slow

@@ -179,7 +179,8 @@ async def test_below_level_4_no_peer_is_asked():
     async with at_level_1(access="tokens") as cluster:
         await cluster[A].service.edits.edit(OPERATOR, {"ada": user("ada")})
         await use(cluster, A)
-        assert (await shown(cluster), await shown(cluster, "write")) == (LastUse(day(0), day(0)), LastUse())
+        assert await shown(cluster) == LastUse(day(0), day(0))
+        assert await shown(cluster, "write") == LastUse()
         assert not cluster.network.sent[B, "UseQuery"]
 
 

@@ -87,7 +87,8 @@ async def test_a_slow_creation_is_not_lost_when_the_repository_list_is_first_bui
         creating = asyncio.create_task(Client(cluster, C).create(SITE))
         enabling = asyncio.create_task(client.service.names.set_trash_days(1, by=OPERATOR))
         await cluster.settle(0.9)
-        assert (client.lists.enabled, creating.done()) == (True, False)
+        assert client.lists.enabled is True
+        assert not creating.done()
         committed(await creating)
         await enabling
         assert await client.main(SITE) == 0
@@ -119,7 +120,8 @@ async def test_settings_follow_a_repository_to_its_new_name():
         await client.service.edits.edit(OPERATOR, {WEB: {"about": "by its old name"}})
         committed(await client.create(WEB))
         await cluster.settle(1)
-        assert (await stranger.main(SITE), await client.main(WEB)) == (2, 0)
+        assert await stranger.main(SITE) == 2
+        assert await client.main(WEB) == 0
         assert client.service.access.state.named(SITE).about == "by its old name"
         for outsider in (stranger, deployer):
             with pytest.raises(AccessRefused):
@@ -156,7 +158,8 @@ async def test_a_transfer_requires_rights_for_both_owners_and_drops_the_old_gran
         assert await deployer.main(WEB) == 1
         committed(await client.rename(WEB, "bob/web"))
         await cluster.settle(1)
-        assert (await new.main(WEB), client.service.access.state.named("bob/web").about) == (1, "stays")
+        assert await new.main(WEB) == 1
+        assert client.service.access.state.named("bob/web").about == "stays"
         for outsider in (old, deployer):
             with pytest.raises(AccessRefused) as refused:
                 await outsider.main(WEB)
@@ -220,7 +223,8 @@ async def test_a_push_is_checked_again_if_its_repository_is_renamed_meanwhile(mo
 
         monkeypatch.setattr(replica, "submit", overtaken)
         committed(await Client(cluster, B).push(WEB, 2, 1))
-        assert (reasons, await client.main(SITE)) == ([Reason.RELABELED.sentence(), ""], 2)
+        assert reasons == [Reason.RELABELED.sentence(), ""]
+        assert await client.main(SITE) == 2
 
 
 @simulated
@@ -241,7 +245,8 @@ async def test_moving_a_repository_to_the_trash_frees_its_name_and_keeps_its_dat
         with pytest.raises(NameTaken):
             await client.undelete(WEB)
         committed(await client.undelete(WEB, SITE))
-        assert (await deployer.main(SITE), await client.main(WEB)) == (1, 0)
+        assert await deployer.main(SITE) == 1
+        assert await client.main(WEB) == 0
 
 
 @simulated
@@ -326,7 +331,9 @@ async def test_a_fork_inherits_the_voters_of_its_parent():
         committed(await client.rename("acme/r0", SITE))
         committed((await voter.service.forks.fork(parse(SITE), parse("acme/r0"), by=OPERATOR, key=None)).outcome)
         fork = voter.lists.get(voter.lists.id_of("acme/r0"))
-        assert (fork.nodes, fork.placed_by, await voter.main("acme/r0")) == (voter.lists.get("acme/r0").nodes, "acme/r0", 1)
+        assert fork.nodes == voter.lists.get("acme/r0").nodes
+        assert fork.placed_by == "acme/r0"
+        assert await voter.main("acme/r0") == 1
 
 
 @simulated

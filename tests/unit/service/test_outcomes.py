@@ -52,7 +52,9 @@ async def test_the_owner_of_one_repository_cannot_see_transactions_of_another_re
     async with InProcessCluster(access="tokens") as cluster:
         txn = await furnish(cluster)
         record = await cluster[B].service.outcomes.at(txn, Base(RepoId("eve/own"), 0), by=Credential.of("eve-all"))
-        assert (record.repository, record.outcome, record.position) == ("eve/own", ABORTED, None)
+        assert record.repository == "eve/own"
+        assert record.outcome == ABORTED
+        assert record.position is None
 
 
 @simulated

@@ -34,7 +34,8 @@ async def test_each_push_is_reported_once_while_all_voters_are_replaced():
         await cluster.branch("bob/r0", "two")
         await cluster.settle(2)
         (state,) = await cluster[await cluster.outsider("bob/r0")].service.hooks.states(BOB)
-        assert (state.waiting, state.problem) == (1, "the receiver answered 503")
+        assert state.waiting == 1
+        assert state.problem == "the receiver answered 503"
         for node in old.nodes:
             await cluster.drain(node)
         await cluster.rebalanced()

@@ -104,7 +104,8 @@ async def test_a_stopping_node_keeps_its_port_open_only_for_a_load_balancer(prob
         assert all(readiness.passes_probe("read") for _ in range(probes))
         cluster[A].runtime.drain()
         await cluster.settle(STOP_NOTICE_S - 1)
-        assert (readiness.passes_probe("read"), readiness.is_still_balanced) == (False, probes == 2)
+        assert readiness.passes_probe("read") is False
+        assert readiness.is_still_balanced == (probes == 2)
         await cluster.settle(2)
         assert not readiness.is_still_balanced
 

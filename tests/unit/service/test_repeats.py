@@ -110,7 +110,9 @@ async def test_a_partly_refused_push_is_repeated_with_its_reasons():
     async with Cluster() as cluster:
         first = await cluster.git_push(A, *commands)
         repeat = await cluster.send(B, *commands)
-        assert (repeat.txn, len(first.rejections), dict(repeat.rejections)) == (first.txn, 2, dict(first.rejections))
+        assert repeat.txn == first.txn
+        assert len(first.rejections) == 2
+        assert dict(repeat.rejections) == dict(first.rejections)
         await cluster[A].crash()
         assert set(dict((await cluster.send(B, *commands)).rejections).values()) == {repeats.REFUSED_BEFORE}
 
@@ -219,7 +221,9 @@ async def test_a_repeat_learns_the_outcome_from_a_node_that_died_in_between(lost
         await first
         lose(cluster)
         repeat = await cluster.send(B, ADVANCE)
-        assert (repeat.kind, repeat.txn, await cluster.version()) == (COMMITTED, txn, 3)
+        assert repeat.kind == COMMITTED
+        assert repeat.txn == txn
+        assert await cluster.version() == 3
 
 
 @pytest.mark.parametrize("error", [Busy("too many pushes"), PreReceiveFailed("it was pushed before")])
@@ -296,7 +300,8 @@ async def test_a_node_without_a_majority_refuses_only_what_cannot_be_a_repeat():
         await cluster.git_push(A, ADVANCE)
         await asyncio.sleep(10)
         repeat = await cluster.send(B, ADVANCE)
-        assert (repeat.kind, repeat.sent) == (UNKNOWN, False)
+        assert repeat.kind == UNKNOWN
+        assert repeat.sent is False
         assert "quorum not reachable" in repeat.reason
         assert (await cluster.send(B, ADVANCE, from_git=False)).kind is OutcomeKind.ABORTED
 
@@ -327,7 +332,8 @@ async def test_an_unknown_outcome_of_a_possible_repeat_warns_that_its_transactio
         lose(cluster, lambda _, __, message: isinstance(message, Prepare | Abort))
         told = await cluster.send(A, ADVANCE, Command("refs/stash", oid(0), oid(7)))
         assert not told.rejections
-        assert (told.kind, bool(told.base)) == (UNKNOWN, True)
+        assert told.kind == UNKNOWN
+        assert told.base
         assert "an earlier copy" in told.reason
 
 
@@ -340,7 +346,8 @@ async def test_a_ref_that_the_first_copy_wrote_is_not_refused_when_the_repeat_wr
     later = Command(MAIN, oid(2), oid(3))
     async with Cluster() as cluster:
         repeat = await cluster.send(B, CREATE, later, before=first_copy)
-        assert (repeat.position.version, repeat.rejections) == (5, ())
+        assert repeat.position.version == 5
+        assert repeat.rejections == ()
 
 
 @simulated

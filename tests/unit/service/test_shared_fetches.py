@@ -149,7 +149,9 @@ async def test_the_second_identical_fetch_caches_its_response_for_a_minute() -> 
     await asyncio.sleep(KEEP_S + 1)
     for _ in range(2):
         assert await read(node.fetch("twice", git)) == whole(git)
-    assert (git.started, node.left) == (3, 1), "the second one was made to be kept"
+    # The second one was made to be kept.
+    assert git.started == 3
+    assert node.left == 1
     for _ in range(3):
         await asyncio.sleep(KEEP_S - 1)
         assert await read(node.fetch("twice", git)) == whole(git)
@@ -319,7 +321,9 @@ async def test_a_client_disconnect_cancels_its_running_or_queued_fetch() -> None
         await asyncio.gather(task, return_exceptions=True)
     await asyncio.sleep(0)
     assert await read(node.fetch("d", git)) == whole(git)
-    assert (git.running, node.left, git.started) == (0, 0, 2)
+    assert git.running == 0
+    assert node.left == 0
+    assert git.started == 2
 
 
 @simulated

@@ -37,7 +37,8 @@ async def test_a_push_through_any_node_reaches_all_disks() -> None:
         assert (await cluster.create(B)).kind is COMMITTED
         for number, node in enumerate((A, B, C, A), start=1):
             outcome = await cluster.push(node, number, number - 1, content=b"pack %d" % number)
-            assert (outcome.kind, outcome.confirmed) == (COMMITTED, 3)
+            assert outcome.kind == COMMITTED
+            assert outcome.confirmed == 3
         await cluster.settle()
         assert len(await cluster.positions()) == 1
         assert all(len(box.store.repositories[str(NAME)].packs) == 4 for box in cluster.boxes.values())
@@ -144,7 +145,8 @@ async def test_a_push_commits_without_delay_when_one_peer_is_down() -> None:
         await cluster.settle(3.0)
         began = asyncio.get_running_loop().time()
         outcome = await cluster.push(A, 1, content=b"x")
-        assert (outcome.kind, outcome.confirmed) == (COMMITTED, 2)
+        assert outcome.kind == COMMITTED
+        assert outcome.confirmed == 2
         assert asyncio.get_running_loop().time() - began < 0.2
 
 
@@ -162,7 +164,8 @@ async def test_a_push_without_a_majority_fails_promptly_and_lists_the_unreachabl
         began = asyncio.get_running_loop().time()
         cluster.network.sent.clear()
         refused = await cluster.push(A, 1, ref=RefName("refs/heads/other"), content=b"x")
-        assert (refused.kind, refused.sent) == (ABORTED, False)
+        assert refused.kind == ABORTED
+        assert refused.sent is False
         assert asyncio.get_running_loop().time() - began < 0.1
         assert not cluster.network.sent[A, "Prepare"]
 
@@ -310,7 +313,10 @@ async def test_a_request_is_not_submitted_if_its_record_cannot_be_stored() -> No
         kept, journal.keep_transaction = journal.keep_transaction, overloaded  # type: ignore[method-assign, assignment]
         pushed = await cluster.push(A, 1, content=b"x")
         created = await cluster.create(A, RepositoryName("alice", "other"))
-        assert (pushed.kind, pushed.sent, created.kind, created.sent) == (ABORTED, False, ABORTED, False)
+        assert pushed.kind == ABORTED
+        assert pushed.sent is False
+        assert created.kind == ABORTED
+        assert created.sent is False
         journal.keep_transaction = kept  # type: ignore[method-assign]
         await cluster.settle(5)
         assert not (await cluster[A].replica()).busy

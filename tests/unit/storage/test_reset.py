@@ -46,7 +46,9 @@ def test_an_interrupted_reset_is_finished_at_the_next_start(node, monkeypatch, r
             reset_if_requested(data, key)
     assert reset_if_requested(data, key) == former
     assert [(former / name).read_text() for name in CONTENT] == list(CONTENT)
-    assert (former_data(data), load_nodes(data, key), reset_if_requested(data, key)) == ([former], None, None)
+    assert former_data(data) == [former]
+    assert load_nodes(data, key) is None
+    assert reset_if_requested(data, key) is None
     assert DiskFolder.of_data(data).read()[0] == (None if may_found else FoundingRecord())
     assert DiskFolder.of_key(key).read() == (None, None)
 

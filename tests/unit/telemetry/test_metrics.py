@@ -46,4 +46,5 @@ def test_a_duration_counts_in_its_bucket_and_in_all_larger_buckets() -> None:
         3,
         4,
     ]
-    assert (figures("write_seconds_count"), round(figures("write_seconds_sum"), 4)) == (4, 11.3021)
+    assert figures("write_seconds_count") == 4
+    assert round(figures("write_seconds_sum"), 4) == 11.3021

@@ -128,7 +128,8 @@ async def test_excess_traces_are_dropped_and_counted_while_the_receiver_hangs(ja
         await until(lambda: bool(jaeger.bodies))
         for number in range(1000):
             sender.add(numbered(ABORTED, number))
-        assert (sender.dropped, len(jaeger.bodies)) == (1000 - WAITING_MAX, 1)
+        assert sender.dropped == 1000 - WAITING_MAX
+        assert len(jaeger.bodies) == 1
         jaeger.answers.set()
         await until(lambda: sum(body.count(b'"update"') for body in jaeger.bodies) == 1 + WAITING_MAX, every_s=0.02)
 

@@ -26,7 +26,8 @@ async def test_the_error_for_an_oversized_ref_list_states_the_limit(tmp_path):
             )
             for agent in ("git/2.39.5", "curl/8")
         ]
-    assert (git.status, other.status) == (200, 413)
+    assert git.status == 200
+    assert other.status == 413
     assert next(packets(git.body)).startswith(b"\x03nothing was written: the list of refs exceeds 4096 bytes")
 
 
@@ -41,4 +42,5 @@ def test_the_error_for_a_huge_push_suggests_repo_import(tmp_path):
             (work / "noise").write_bytes(random.Random(size).randbytes(size))
             server.commit(work, str(size))
             pushed = server.git("push", "origin", "main", cwd=work, ok=False)
-            assert (pushed.code != 0, "gitquorum repo import --update" in pushed.err) == (True, True), pushed.err
+            assert pushed.code != 0, pushed.err
+            assert "gitquorum repo import --update" in pushed.err, pushed.err

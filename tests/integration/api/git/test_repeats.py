@@ -107,7 +107,9 @@ async def test_git_is_told_the_truth_about_a_push_that_it_sent_twice(tmp_path, m
         assert (await twice(voters[2], outsider, "--atomic", "-o", "note", ":topic", "main:refs/tags/v1"))[0] == 0
 
         code, said = await twice(voters[0], voters[1], "main:refs/heads/kept", "main:refs/replace/x")
-        assert (code, said.count("remote rejected"), said.count("new branch")) == (1, 1, 1), said
+        assert code == 1, said
+        assert said.count("remote rejected") == 1, said
+        assert said.count("new branch") == 1, said
 
         async def restrict(settings):
             await site.edit({WEB: settings})
@@ -144,7 +146,9 @@ async def test_git_is_told_the_truth_about_a_push_that_it_sent_twice(tmp_path, m
             for voter in voters:
                 patch.setattr(site.cluster[voter].service.writes, "missing_quorum", no_quorum)
             code, said = await git_push(direct, "main:refs/heads/alone")
-        assert (code, "remote: quorum not reachable" in said, "unknown" in said) == (128, True, False), said
+        assert code == 128, said
+        assert "remote: quorum not reachable" in said, said
+        assert "unknown" not in said, said
 
         async def rename_and_archive():
             service = site.cluster[voters[0]].service

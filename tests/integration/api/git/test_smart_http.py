@@ -199,7 +199,8 @@ async def test_a_refused_read_shows_the_nodes_current_version(app: SmartHttp, se
     for error, status in ((ReadUnavailable("no majority", position), 503), (RepositoryAbsent("gone", position), 404)):
         service.fails["read"] = error
         answer = await ask(app, "GET", f"{REPOSITORY}/info/refs?service=git-upload-pack")
-        assert (answer.status, answer.headers["x-gitquorum-version"]) == (status, "41")
+        assert answer.status == status
+        assert answer.headers["x-gitquorum-version"] == "41"
 
 
 # ---------------------------------------------------------------- refusals
@@ -236,7 +237,8 @@ async def test_an_invalid_request_is_refused_with_a_problem_document(app: SmartH
         answer = await ask(app, method, target, headers=headers)
         case = f"{method} {target}"
         assert answer.complete, case
-        assert (answer.status, answer.headers["content-type"]) == (status, "application/problem+json"), case
+        assert answer.status == status, case
+        assert answer.headers["content-type"] == "application/problem+json", case
         problem = json.loads(answer.body)
         assert problem["status"] == status, case
         assert problem["detail"], case
@@ -284,7 +286,8 @@ async def test_a_retryable_error_has_a_retry_after_header(
 ) -> None:
     service.fails["read"] = error
     answer = await ask(app, "GET", f"{REPOSITORY}/info/refs?service=git-upload-pack", headers=[("User-Agent", "git/2.39.5")])
-    assert (answer.status, answer.headers["retry-after"]) == (status, retry)
+    assert answer.status == status
+    assert answer.headers["retry-after"] == retry
     assert answer.headers["content-type"].startswith("text/plain"), "git prints it"
     assert answer.body.decode() == f"{error}\n"
 
@@ -315,24 +318,28 @@ async def test_malformed_and_oversized_bodies_are_refused_before_anything_is_sta
     for target, content_type, body, headers, status in BAD_BODIES:
         answer = await ask(app, "POST", target, body, [content_type, *headers])
         case = (target, body[:40], headers)
-        assert (answer.status, answer.complete) == (status, True), case
+        assert answer.status == status, case
+        assert answer.complete is True, case
         assert set(service.calls) <= {"check", "read"}, case
 
 
 async def test_a_client_that_stalls_gets_408_and_is_disconnected(app: SmartHttp) -> None:
     answer = await push(app, b"0032", then="stall")
-    assert (answer.status, answer.headers["connection"]) == (408, "close")
+    assert answer.status == 408
+    assert answer.headers["connection"] == "close"
 
 
 async def test_a_client_that_hangs_up_gets_no_response_and_leaves_no_files(app: SmartHttp, service: GitNode) -> None:
     answer = await push(app, [push_of(service, "refs/heads/x")[:-10]], then="hang up")
     assert answer.events == []
-    assert (service.transactions, service.quarantines()) == (BEGUN, [])
+    assert service.transactions == BEGUN
+    assert service.quarantines() == []
 
 
 async def test_a_stall_in_the_middle_of_a_pack_returns_408(app: SmartHttp, service: GitNode) -> None:
     assert (await push(app, [push_of(service, "refs/heads/x")[:-10]], then="stall")).status == 408
-    assert (service.transactions, service.quarantines()) == (BEGUN, [])
+    assert service.transactions == BEGUN
+    assert service.quarantines() == []
 
 
 async def test_a_pack_above_the_size_limit_returns_413(app: SmartHttp, service: GitNode) -> None:
@@ -341,7 +348,8 @@ async def test_a_pack_above_the_size_limit_returns_413(app: SmartHttp, service: 
     pieces = [push_of(service, "refs/heads/x", pack=b""), *(pack[at : at + 50_000] for at in range(0, len(pack), 50_000))]
     answer = await push(app, pieces)
     assert answer.status == 413
-    assert (service.transactions, service.quarantines()) == (BEGUN, [])
+    assert service.transactions == BEGUN
+    assert service.quarantines() == []
 
 
 async def test_two_hundred_garbage_pushes_are_all_refused_cheaply(app: SmartHttp, service: GitNode) -> None:
@@ -419,14 +427,16 @@ async def test_a_client_without_side_bands_gets_the_plain_report(app: SmartHttp,
 
 async def test_no_report_is_sent_unless_the_client_requests_it(app: SmartHttp, service: GitNode) -> None:
     answer = await push(app, push_of(service, "refs/heads/x", capabilities="ofs-delta"))
-    assert (answer.status, answer.body) == (200, b"")
+    assert answer.status == 200
+    assert answer.body == b""
     assert (await service.position("alice/project")).version == 3
 
 
 async def test_a_request_with_only_a_flush_packet_gets_an_empty_response(app: SmartHttp, service: GitNode) -> None:
     for target, content_type in ((UPLOAD, UPLOAD_TYPE), (RECEIVE, RECEIVE_TYPE)):
         answer = await ask(app, "POST", target, b"0000", [content_type])
-        assert (answer.status, answer.body) == (200, b"")
+        assert answer.status == 200
+        assert answer.body == b""
     assert set(service.calls) == {"read"}
 
 
@@ -618,4 +628,5 @@ async def test_a_response_is_left_incomplete_if_upload_pack_fails_midway(app: Sm
     service.fetches.upload_pack = upload_pack  # type: ignore[method-assign]
     body = pkt(b"want " + main_of(service).encode() + b" ofs-delta\n") + b"0000" + pkt(b"done\n")
     answer = await ask(app, "POST", UPLOAD, body, [UPLOAD_TYPE])
-    assert (answer.body, answer.complete) == (b"PACK", False)
+    assert answer.body == b"PACK"
+    assert answer.complete is False

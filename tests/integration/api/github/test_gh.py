@@ -149,7 +149,9 @@ async def test_gh_manages_repositories_deploy_keys_and_releases(tmp_path):
         await gh("repo deploy-key add - -R acme/app --title flux", public_key)
         await everywhere(lambda access: access.named("acme/app").keys)
         number, title, may, line, _ = (await gh("repo deploy-key list -R acme/app")).split("\t")
-        assert (title, may, line) == ("flux", "read-only", public_key)
+        assert title == "flux"
+        assert may == "read-only"
+        assert line == public_key
         await gh(f"repo deploy-key delete {number} -R acme/app")
         await everywhere(lambda access: not access.named("acme/app").keys)
 

@@ -141,4 +141,5 @@ async def test_every_link_works_unless_its_feature_is_unsupported(tmp_path, monk
         assert b"in-library" in bodies[module["git_url"]]
         assert b"in-library" in bodies[module["html_url"]]
         listed = {each["name"]: (each["type"], each["git_url"]) for each in answers["contents"]}
-        assert (listed["lib"], listed["other"]) == (("file", module["git_url"]), ("file", None))
+        assert listed["lib"] == ("file", module["git_url"])
+        assert listed["other"] == ("file", None)

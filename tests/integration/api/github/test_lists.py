@@ -49,7 +49,8 @@ async def check_root(here, ada, bob, guest):
     assert (await ada.get(f"{V3}/rate_limit"))["rate"]["remaining"] == 3600 * here.cluster.config(A).client_requests_per_s
     groups = await ada.get(f"{V3}/user/orgs")
     validate("OrganizationSimple", groups)
-    assert ([each["login"] for each in groups], await bob.get(f"{V3}/user/orgs")) == (["acme"], [])
+    assert [each["login"] for each in groups] == ["acme"]
+    assert await bob.get(f"{V3}/user/orgs") == []
     for api, kinds in (ada, "Organization User Organization"), (guest, "Organization User User"):
         owners = [await api.get(f"{V3}/users/{name}") for name in ("acme", "bob", "typo")]
         validate("PublicUser", owners)
@@ -88,10 +89,12 @@ async def check_lists(ada, guest, monkeypatch):
         while (found := await names(path)) != listed:  # a list is a local read, so it may lag behind a write
             assert time.monotonic() < deadline, (path, found)
             await asyncio.sleep(0.05)
-    assert (await names("/users/bob/repos", guest), await names("/users/bob/repos?type=private", guest)) == ("bob/open", "")
+    assert await names("/users/bob/repos", guest) == "bob/open"
+    assert await names("/users/bob/repos?type=private", guest) == ""
     page = await ada("GET", f"{V3}/user/repos?per_page=1&page=2")
     validate("Repository", page.json)
-    assert (page.json[0]["full_name"], re.findall(r'page=(\d)>; rel="last"', page.headers["link"])) == ("acme/web", ["5"])
+    assert page.json[0]["full_name"] == "acme/web"
+    assert re.findall(r'page=(\d)>; rel="last"', page.headers["link"]) == ["5"]
 
     with monkeypatch.context() as patch:
         patch.setattr(listing, "COUNTED_MAX", 2)
@@ -131,7 +134,9 @@ async def check_graphql(here, ada, bob, guest, monkeypatch):
     first = (await ask(listed))["data"]["repositoryOwner"]["repositories"]
     second = (await ask(listed, after=first["pageInfo"]["endCursor"]))["data"]["repositoryOwner"]["repositories"]
     assert first["nodes"] + second["nodes"] == [{"name": name, "isFork": False} for name in ("docs", "web")]
-    assert (first["totalCount"], first["pageInfo"]["hasNextPage"], second["pageInfo"]["hasNextPage"]) == (2, True, False)
+    assert first["totalCount"] == 2
+    assert first["pageInfo"]["hasNextPage"] is True
+    assert second["pageInfo"]["hasNextPage"] is False
     assert (await ask(listed, bob))["data"]["repositoryOwner"]["repositories"]["totalCount"] == 1
 
     create = 'mutation{createRepository(input:{name:"x",visibility:PRIVATE,ownerId:"%s"}){repository{id}}}'

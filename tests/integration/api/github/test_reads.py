@@ -33,15 +33,19 @@ async def test_the_api_handles_unusual_files_and_paths(tmp_path):
         validate("ContentSymlink", link)
         module = await api.get("contents/lib")
         validate("ContentSubmodule", module)
-        assert (link["target"], module["submodule_git_url"]) == ("../x", "../lib.git")
+        assert link["target"] == "../x"
+        assert module["submodule_git_url"] == "../lib.git"
         validate("ContentTree", (await api("GET", "contents/d", accept="application/vnd.github.object+json")).json)
 
         shown = await api.get("contents/large")
-        assert (shown["encoding"], shown["content"], shown["size"]) == ("none", "", len(large))
+        assert shown["encoding"] == "none"
+        assert shown["content"] == ""
+        assert shown["size"] == len(large)
         assert b64decode((await api.get(f"git/blobs/{shown['sha']}"))["content"]) == large
         for path, body, is_text in ("large", large, False), ("d/a", "ä\r\n".encode(), True):
             raw = await api("GET", f"contents/{path}", accept="application/vnd.github.v3.raw")
-            assert (raw.body, "utf-8" in raw.headers["content-type"]) == (body, is_text)
+            assert raw.body == body
+            assert ("utf-8" in raw.headers["content-type"]) == is_text
         patches = {each["filename"]: each.get("patch") for each in (await api.get("commits/heads/main"))["files"]}
         assert patches["d/a"] == "@@ -0,0 +1 @@\n+ä\r"
         assert (await api("GET", "commits/main", accept="application/vnd.github.sha")).body.decode() == tip

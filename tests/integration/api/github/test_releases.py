@@ -54,8 +54,11 @@ async def test_a_release_is_drafted_published_edited_and_deleted(tmp_path):
         asset = (await api("POST", f"{one}/assets?name=my%20app.html&label=App", b"<p>", 201, content_type="text/html")).json
         validate("Release", draft)
         validate("ReleaseAsset", asset)
-        assert (asset["name"], asset["size"], asset["digest"]) == ("my.app.html", 3, f"sha256:{sha256(b'<p>').hexdigest()}")
-        assert (await reader.get("releases"), await api.get("tags")) == ([], [])
+        assert asset["name"] == "my.app.html"
+        assert asset["size"] == 3
+        assert asset["digest"] == f"sha256:{sha256(b'<p>').hexdigest()}"
+        assert await reader.get("releases") == []
+        assert await api.get("tags") == []
         for path in (one, f"{one}/assets", f"releases/assets/{asset['id']}", "releases/tags/app/v1"):
             await reader("GET", path, status=404)
         download = f"/{WEB}/releases/download/untagged-{draft['id']}/my.app.html"
@@ -69,7 +72,8 @@ async def test_a_release_is_drafted_published_edited_and_deleted(tmp_path):
         assert (await reader("GET", f"releases/assets/{asset['id']}", **BINARY)).body == b"<p>"
         for path in ("download/app/v1", "latest/download"):
             served = await eve.get(f"/{WEB}/releases/{path}/my.app.html")
-            assert (served.body, served.headers["content-type"]) == (b"<p>", "application/octet-stream")
+            assert served.body == b"<p>"
+            assert served.headers["content-type"] == "application/octet-stream"
         assert (await eve.get(f"/{WEB}/releases/latest")).headers["location"] == f"/{WEB}/releases/tag/app/v1"
         assert "One latest app/v1 · ada" in await eve.reads(f"/{WEB}/releases/tag/app/v1")
         page = (await eve.get(f"/{WEB}/releases")).body
@@ -139,7 +143,8 @@ async def test_statuses_and_releases_survive_maintenance_and_a_restore(tmp_path,
                 path = f"/api/v3/repos/{name}"
                 assert [each["id"] for each in await api.get(f"{path}/commits/main/statuses")] == [status["id"]]
                 found = await api.get(f"{path}/releases/tags/v1")
-                assert (found["body"], [each["id"] for each in found["assets"]]) == (notes, [kept])
+                assert found["body"] == notes
+                assert [each["id"] for each in found["assets"]] == [kept]
                 assert (await api("GET", f"{path}/releases/assets/{kept}", **BINARY)).body == content
 
             await here.cluster.drain(leaver, first)
@@ -200,10 +205,12 @@ async def test_a_release_and_its_tag_are_one_change_and_a_refusal_changes_nothin
         version = (await register_of(here)).position.version
         one = f"releases/{(await api('POST', 'releases', {'tag_name': 'v1', 'body': 'long notes'}, 201)).json['id']}"
         register = await register_of(here)
-        assert (register.position.version, seen.read_text()) == (version + 1, "refs/tags/v1\n")
+        assert register.position.version == version + 1
+        assert seen.read_text() == "refs/tags/v1\n"
         history = await api("GET", f"/repos/{WEB}/history?since={version}")
         (request,) = history.json["changes"][-1]["requests"]
-        assert ([each["ref"] for each in request["updates"]], request["update_count"]) == (["refs/tags/v1"], 1)
+        assert [each["ref"] for each in request["updates"]] == ["refs/tags/v1"]
+        assert request["update_count"] == 1
         assert register.refs[RELEASES_REF].oid.encode() not in history.body
 
         async def refused(status, said, path, body):
@@ -229,7 +236,8 @@ async def test_a_release_and_its_tag_are_one_change_and_a_refusal_changes_nothin
 
         path = f"/api/v3/repos/{WEB}/{one}/assets?name=a"
         answers = await asyncio.gather(*(ask(api.app, "POST", path, body, api.headers) for body in (b"1", b"2")))
-        assert (sorted(each.status for each in answers), len((await register_of(here)).files)) == ([201, 422], 1)
+        assert sorted(each.status for each in answers) == [201, 422]
+        assert len((await register_of(here)).files) == 1
 
         await api("POST", "/api/v3/orgs/acme/repos", {"name": "hooked", "auto_init": True}, 422)
         await here.edit({"acme": {"quota_bytes": 1}})
@@ -253,7 +261,8 @@ async def test_releases_of_level_3_are_converted_unchanged_and_assets_keep_their
             asset = (await api("POST", f"releases/{ids[0]}/assets?name={quote(given)}", given.encode(), 201)).json
             assert asset["name"] == (stored or given)
             served = await here.stranger().get(f"/{WEB}/releases/download/v1/{quote(asset['name'])}")
-            assert (served.body, served.headers["content-disposition"].isascii()) == (given.encode(), True)
+            assert served.body == given.encode()
+            assert served.headers["content-disposition"].isascii()
         await api("POST", f"releases/{ids[0]}/assets?name={quote('語' * 86)}", b"x", 422)
         before = await api.get("releases")
         assert feature_of((await register_of(here)).refs) is Feature.METADATA

@@ -74,7 +74,8 @@ async def test_every_route_that_moves_a_ref_needs_the_statuses(tmp_path):
             assert LACKS in (await bob("POST", "git/refs", {"ref": f"refs/tags/{name}", "sha": commit}, 422)).json["message"]
         assert LACKS in (await bob("POST", "releases", {"tag_name": "origin/HEAD"}, 422)).body.decode()
         assert "default branch first" in (await ada("DELETE", "git/refs/heads/main", None, 422)).json["message"]
-        assert (await ada.get(f"/repos/{WEB}/refs"), await ada.get("releases")) == (before, [])
+        assert await ada.get(f"/repos/{WEB}/refs") == before
+        assert await ada.get("releases") == []
         assert LACKS in (await ada("POST", "/api/v3/orgs/acme/repos", {"name": "new", "auto_init": True}, 422)).json["message"]
 
         await report(bob, second, ci="success")
@@ -224,7 +225,8 @@ async def test_an_outpost_reads_the_statuses_at_home_and_home_checks_them_again(
             await bob.push()
             await report(home, failed, ci="failure")
         refs = await w.equal()
-        assert (refs[MAIN], refs[f"refs/conflicts/eu/heads/main/{failed[:10]}"]) == (passed, failed)
+        assert refs[MAIN] == passed
+        assert refs[f"refs/conflicts/eu/heads/main/{failed[:10]}"] == failed
 
         await report(home, failed, ci="success")
         await w.cut()

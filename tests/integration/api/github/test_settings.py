@@ -145,13 +145,16 @@ async def check_refusals(here, ada):
         assert "terraform untaint" in (await ada(method, path, {}, status, accept=TERRAFORM)).json["message"]
     assert here.service.access.state.records == before
     shown = await ada.get(REPOSITORY)
-    assert (shown["name"], shown["default_branch"]) == ("web", "main")
+    assert shown["name"] == "web"
+    assert shown["default_branch"] == "main"
     await ada("GET", "/api/v3/repos/acme/new", status=404)
 
 
 async def check_repository(here, ada):
     shown = await ada.shows("FullRepository", "PATCH", REPOSITORY, FROM_TERRAFORM, accept=TERRAFORM)
-    assert (shown["has_issues"], shown["allow_merge_commit"], shown["merge_commit_title"]) == (False, True, "MERGE_MESSAGE")
+    assert shown["has_issues"] is False
+    assert shown["allow_merge_commit"] is True
+    assert shown["merge_commit_title"] == "MERGE_MESSAGE"
     body = {"name": "Shop", "description": "The shop", "visibility": "public", "default_branch": "next", "archived": True}
     assert body.items() <= (await ada.shows("FullRepository", "PATCH", REPOSITORY, body)).items()
     assert here.service.access.state.named("acme/shop").archived
@@ -206,7 +209,9 @@ async def check_hooks(here, ada, root):
     ((name, stored),) = here.service.access.state.hooks.items()
     for client, target in ((ada, "/access"), (ada, "/hooks"), (root, "/access/log?limit=256")):
         text = (await client("GET", target)).body.decode()
-        assert (name.removeprefix("hook:") in text, stored.secret in text, "first s" in text) == (True, False, False)
+        assert name.removeprefix("hook:") in text
+        assert stored.secret not in text
+        assert "first s" not in text
     exported = (await root.get("/access"))["records"][name]
 
     # The events of an inactive hook are discarded, and a PATCH without a secret keeps the secret.
@@ -280,7 +285,9 @@ async def check_teams(here, root, ada, eve):
         team = "/api/v3" + made["url"].partition("/api/v3")[2] if number else f"{TEAMS}/web-team"
         grant = f"{team}/repos/{WEB}"
         stored = f"acme-web-team{number}"
-        assert (made["slug"], made["repos_count"], await root.get(team)) == ("web-team", 0, made)
+        assert made["slug"] == "web-team"
+        assert made["repos_count"] == 0
+        assert await root.get(team) == made
         assert [each["slug"] for each in await root.shows("Team", "GET", TEAMS)] == ["qa", "web-team"]
         await root.refuses("POST", TEAMS, body, "unique")
         await ada("GET", team, status=404)
@@ -305,10 +312,13 @@ async def check_teams(here, root, ada, eve):
         await ada("PUT", grant, {"permission": "push"}, 204)
         await ada("GET", grant, status=204)
         shown = await ada.shows("TeamRepository", "GET", grant, accept="application/vnd.github.v3.repository+json")
-        assert (shown["role_name"], shown["permissions"]["admin"]) == ("write", False)
+        assert shown["role_name"] == "write"
+        assert shown["permissions"]["admin"] is False
         assert [each["full_name"] for each in await eve.shows("MinimalRepository", "GET", f"{team}/repos")] == [WEB]
         (shown,) = await ada.shows("Team", "GET", "teams")
-        assert (shown["slug"], shown["permission"], shown["description"]) == ("web-team", "push", None)
+        assert shown["slug"] == "web-team"
+        assert shown["permission"] == "push"
+        assert shown["description"] is None
         assert (await eve.get(team))["description"] == body["description"]
         assert (await eve.shows("TeamFull", "PATCH", team, {"description": None}))["description"] is None
         await ada("DELETE", grant, status=204)
@@ -352,11 +362,9 @@ async def check_protection(here, ada, bob, eve):
     await ada.refuses("PATCH", checks, {"strict": True}, "not enabled", 404)
     asked = {"strict": True, "contexts": ["ci"], "checks": [{"context": "CI", "app_id": -1}, {"context": "lint"}]}
     shown = (await protect(enforce_admins=False, required_status_checks=asked))["required_status_checks"]
-    assert (shown["strict"], shown["contexts"], shown["checks"][1]) == (
-        True,
-        ["CI", "lint"],
-        {"context": "lint", "app_id": None},
-    )
+    assert shown["strict"] is True
+    assert shown["contexts"] == ["CI", "lint"]
+    assert shown["checks"][1] == {"context": "lint", "app_id": None}
     assert shown == await ada.shows("StatusCheckPolicy", "GET", checks)
     assert (await bob.get("branches/main"))["protection"]["required_status_checks"]["enforcement_level"] == "non_admins"
     await only_these_may_push("ada")

@@ -37,12 +37,10 @@ async def test_commit_statuses_appear_in_the_api_and_on_web_pages(tmp_path, monk
         tip = await here.commit(WEB, {"a": "2"}, "Second")
         await here.commit(WEB, {"a": "3"}, branch="fix/status", onto=tip)
         empty = await api.get("commits/main/status?per_page=0")
-        assert (empty["state"], empty["sha"], empty["total_count"], empty["repository"]["full_name"]) == (
-            "pending",
-            tip,
-            0,
-            WEB,
-        )
+        assert empty["state"] == "pending"
+        assert empty["sha"] == tip
+        assert empty["total_count"] == 0
+        assert empty["repository"]["full_name"] == WEB
         assert (await api.get("commits/fix/status"))["parents"][0]["sha"] == tip
 
         hostile = {"description": "<b>slow</b>", "target_url": 'https://ci.example/1"><b>'}
@@ -115,7 +113,8 @@ async def test_commit_statuses_appear_in_the_api_and_on_web_pages(tmp_path, monk
         commit = (await api("PUT", f"{path}/contents/a", file())).json["commit"]["sha"]
         await api("POST", f"{path}/statuses/{commit}", {"state": "success"}, 201)
         here.service.metadata.loader._cache.clear()
-        assert (len(commit), (await api.get(f"{path}/commits/main/status"))["state"]) == (64, "success")
+        assert len(commit) == 64
+        assert (await api.get(f"{path}/commits/main/status"))["state"] == "success"
 
         submit = here.service.writes.submit
 

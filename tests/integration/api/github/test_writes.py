@@ -138,7 +138,8 @@ async def test_git_can_check_out_every_commit_created_through_rest(tmp_path):
         clone = tmp_path / "clone"
         protected = ("-c", "core.protectHFS=true", "-c", "core.protectNTFS=true")
         git(*protected, "clone", "--quiet", str(here.cluster[A].store.path(WEB)), str(clone))
-        assert (git("status", "--short", cwd=clone), (clone / "b").exists()) == (b"", True)
+        assert git("status", "--short", cwd=clone) == b""
+        assert (clone / "b").exists()
         git("rm", "-rq", ".", cwd=clone)  # pytest's cleanup cannot delete such long paths
 
 
@@ -202,7 +203,9 @@ async def test_rest_writes_are_subject_to_the_same_rules_as_pushes(tmp_path):
         blob = await api.create("blobs", content="any writer may store one")
         (entry,) = await here.service.inspector.history(NAME, await version(here) - 1, 1)
         (row,) = audit._of_request(entry.change, *entry.change.requests)
-        assert (row["who"], row["what"], row["change"]) == ("acme/web/ci", f"object {blob}", "stored without a ref")
+        assert row["who"] == "acme/web/ci"
+        assert row["what"] == f"object {blob}"
+        assert row["change"] == "stored without a ref"
         await api.create("refs", ref="refs/heads/bot/1", sha=tip)
         await api("PUT", "contents/x", file(branch="bot/1"), 201)
         protected = {"bot/1": False, "main": True, "topic": True}
@@ -247,7 +250,8 @@ async def test_an_idempotency_key_creates_one_commit_across_all_nodes(tmp_path, 
             lost = (await one("POST", NATIVE, body, 202, idempotency_key="k")).json
             assert "/transactions/" in (await one("PUT", "contents/x", file(), 504)).json["transaction_url"]
         again = (await two("POST", NATIVE, body, 201, idempotency_key="k")).json
-        assert (again["transaction_id"], again["parent"]) == (lost["transaction_id"], tip)
+        assert again["transaction_id"] == lost["transaction_id"]
+        assert again["parent"] == tip
         for other in (files({"z": ""}), body | {"message": "Other"}, body | {"branch": "other"}):
             assert (await two("POST", NATIVE, other, 422, idempotency_key="k")).json["type"] == "/problems/key-reused"
 

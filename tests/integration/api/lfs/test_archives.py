@@ -66,7 +66,9 @@ async def test_archives_include_large_files_only_while_the_setting_is_on(tmp_pat
             ]
             assert new.pax_headers["comment"] == tip
         with zipfile.ZipFile(BytesIO(after["zip"].body)) as new, zipfile.ZipFile(BytesIO(before["zip"].body)) as old:
-            assert (new.namelist(), new.comment, new.read("web-main/link")) == (old.namelist(), old.comment, b"film")
+            assert new.namelist() == old.namelist()
+            assert new.comment == old.comment
+            assert new.read("web-main/link") == b"film"
             assert {each.external_attr >> 16 for each in new.infolist()} == {0o40755, 0o100644, 0o100755, 0o120777}
         headers = {"Host": "localhost", "Authorization": f"Bearer {ada.token}"}
         assert (

@@ -97,7 +97,8 @@ async def test_every_route_checks_the_required_permission(site: LfsNode) -> None
     for method, path, body, _, stranger in REQUESTS:
         answer = await site.ask("", method, path, body)
         assert answer.status == stranger, path
-        assert ("lfs-authenticate" in answer.headers, "www-authenticate" in answer.headers) == (stranger == 401, False)
+        assert ("lfs-authenticate" in answer.headers) == (stranger == 401)
+        assert "www-authenticate" not in answer.headers
 
 
 async def test_knowing_a_hash_gives_no_access_to_files_of_other_repositories(site: LfsNode) -> None:
@@ -147,7 +148,9 @@ async def test_ranges_are_served(site: LfsNode) -> None:
         ("10-", 416, None),
     ):
         answer = await site.ask("bob", "GET", f"objects/{OID}", Range=f"bytes={asked}")
-        assert (answer.status, answer.body, answer.complete) == (status, body or answer.body, True)
+        assert answer.status == status
+        assert answer.body == (body or answer.body)
+        assert answer.complete is True
         assert int(answer.headers["content-length"]) == len(answer.body)
 
 
@@ -160,10 +163,12 @@ async def test_a_long_file_is_served_in_ranges_and_not_read_for_a_client_that_ha
     assert (await site.ask("ada", "PUT", path, content)).status == 200
     for first, last in ((0, 2_999_999), (0, 0), (0, 299_999), (299_999, 300_000), (7, 1_000_000), (2_999_999, 2_999_999)):
         answer = await site.ask("bob", "GET", path, Range=f"bytes={first}-{last}")
-        assert (answer.body == content[first : last + 1], answer.complete) == (True, True)
+        assert answer.body == content[first : last + 1]
+        assert answer.complete is True
     headers = {"Host": "localhost:7", "Authorization": f"Bearer {site.tokens['bob']}"}
     left = await ask(site.app, "GET", f"/acme/web.git/info/lfs/{path}", b"", headers, then="hang up")
-    assert (len(left.body) < len(content), left.complete) == (True, False)
+    assert len(left.body) < len(content)
+    assert left.complete is False
 
 
 async def test_bad_requests_get_a_status_and_a_message(site: LfsNode) -> None:
@@ -183,7 +188,8 @@ async def test_bad_requests_get_a_status_and_a_message(site: LfsNode) -> None:
         ("GET", "objects/..", b"", 404),
     ):
         answer = await site.ask("ada", method, path, body)
-        assert (answer.status, bool(answer.json["message"])) == (status, True), (path, answer.json)
+        assert answer.status == status, (path, answer.json)
+        assert answer.json["message"], (path, answer.json)
     assert (await site.batch("ada", "upload", "acme/other", 5 * 1024**3)).json["objects"][0]["error"]["code"] == 413
     site.service.files._storage.store.free_bytes = lambda: 0
     assert (await site.batch("ada", "upload", "acme/other")).json["objects"][0]["error"]["code"] == 507

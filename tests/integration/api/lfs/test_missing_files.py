@@ -79,7 +79,8 @@ async def test_missing_files_are_reported_until_a_user_marks_them_as_lost(tmp_pa
         assert "lacks 2 large files" in await ada.reads(f"/{WEB}")
         first = (await shell.rest("GET", f"/repos/{WEB}/missing-files?limit=1")).body
         second = (await shell.rest("GET", f"/repos/{WEB}/missing-files?limit=1&cursor={first['next']}")).body
-        assert (first["files"] + second["files"], second["next"]) == (listed.out.split(), None)
+        assert first["files"] + second["files"] == listed.out.split()
+        assert second["next"] is None
         assert (await ask(web.apps[A], "GET", f"/repos/{WEB}/missing-files", headers={"Host": "localhost"})).status == 401
 
         findings = json.loads((await shell.run("doctor --json")).out)

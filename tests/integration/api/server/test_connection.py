@@ -109,7 +109,9 @@ async def test_contradictory_framing_returns_400_and_closes_the_connection(serve
     smuggled = b"DELETE /repos/a/b HTTP/1.1\r\nHost: a\r\n\r\n"
     for case, data in FRAMINGS.items():
         status, received = await server.say(data + smuggled)
-        assert (status, received.count(b"HTTP/1.1 "), server.service.calls) == (400, 1, []), (case, received)
+        assert status == 400, (case, received)
+        assert received.count(b"HTTP/1.1 ") == 1, (case, received)
+        assert server.service.calls == [], (case, received)
         head, _, body = received.partition(b"\r\n\r\n")
         assert b"application/problem+json" in head, case
         assert b"connection: close" in head, case
@@ -210,7 +212,8 @@ async def test_an_application_error_after_the_headers_truncates_the_response(tmp
 
     async with serving(tmp_path, app=failing) as server:
         status, received = await server.say(b"GET /x HTTP/1.1\r\nHost: a\r\n\r\n")
-        assert (status, received[-4:]) == (200, b"\r\n\r\n")
+        assert status == 200
+        assert received[-4:] == b"\r\n\r\n"
 
 
 @pytest.mark.alone
@@ -250,19 +253,23 @@ async def test_chunks_that_arrive_together_form_one_body(server: Server) -> None
 async def test_only_the_first_pipelined_request_is_answered(server: Server) -> None:
     one = b"GET /livez HTTP/1.1\r\nHost: a\r\n\r\n"
     status, received = await server.say(one * 10_000)
-    assert (status, received.count(b"HTTP/1.1 ")) == (200, 1)
+    assert status == 200
+    assert received.count(b"HTTP/1.1 ") == 1
 
 
 async def test_data_after_connection_close_is_dropped(server: Server) -> None:
     one = b"GET /livez HTTP/1.1\r\nHost: a\r\nConnection: close\r\n\r\n"
     status, received = await server.say(one + b"DELETE /repos/a/b HTTP/1.1\r\nHost: a\r\n\r\n")
-    assert (status, received.count(b"HTTP/1.1 "), server.service.calls) == (200, 1, [])
+    assert status == 200
+    assert received.count(b"HTTP/1.1 ") == 1
+    assert server.service.calls == []
 
 
 async def test_a_protocol_upgrade_request_is_ignored(server: Server) -> None:
     request = b"GET /livez HTTP/1.1\r\nHost: a\r\nConnection: Upgrade\r\nUpgrade: h2c\r\n\r\n"
     status, received = await server.say(request + b"\x00" * 100)
-    assert (status, received.count(b"HTTP/1.1 ")) == (200, 1)
+    assert status == 200
+    assert received.count(b"HTTP/1.1 ") == 1
 
 
 async def test_a_client_that_half_closes_is_still_answered(server: Server) -> None:
@@ -332,7 +339,8 @@ async def test_a_client_receives_the_error_even_while_it_is_still_sending(server
 
 async def test_an_oversized_body_is_refused_without_100_continue(server: Server) -> None:
     status, received = await server.say(post(b"", b"Content-Length: 2000000", b"Expect: 100-continue"))
-    assert (status, received.count(b"HTTP/1.1 ")) == (413, 1)
+    assert status == 413
+    assert received.count(b"HTTP/1.1 ") == 1
 
 
 async def test_a_body_is_accepted_after_100_continue(server: Server) -> None:
@@ -366,12 +374,14 @@ async def test_a_client_that_trickles_its_headers_gets_408(server: Server) -> No
     status, seconds = await timed(client)
     task.cancel()
     await asyncio.gather(task, return_exceptions=True)
-    assert (status, seconds < 2.5) == (408, True)
+    assert status == 408
+    assert seconds < 2.5
 
 
 async def test_a_silent_connection_is_closed(server: Server) -> None:
     status, seconds = await timed(await server.connect())
-    assert (status, seconds < 2.5) == (0, True)
+    assert status == 0
+    assert seconds < 2.5
 
 
 async def test_an_idle_connection_is_closed(server: Server) -> None:
@@ -397,7 +407,8 @@ async def test_a_stalled_request_body_returns_408(server: Server, every_s: float
     status, seconds = await timed(client)
     task.cancel()
     await asyncio.gather(task, return_exceptions=True)
-    assert (status, seconds < 4) == (408, True)
+    assert status == 408
+    assert seconds < 4
     assert server.service.calls == []
 
 
@@ -421,7 +432,8 @@ async def test_the_body_timeout_starts_only_when_the_application_reads(tmp_path:
         await asyncio.sleep(1.6)
         await client.send(b"x" * 499_990)
         status, received = await client.answer()
-        assert (status, received[-6:]) == (200, b"500000")
+        assert status == 200
+        assert received[-6:] == b"500000"
         client.writer.close()
 
 
@@ -470,7 +482,9 @@ async def test_clients_beyond_the_connection_limit_get_an_immediate_503(tmp_path
             assert (await client.answer())[0] == 200
         began = now()
         status, received = await server.say(b"GET /livez HTTP/1.1\r\nHost: a\r\n\r\n")
-        assert (status, b"/problems/busy" in received, b"retry-after: " in received) == (503, True, True)
+        assert status == 503
+        assert b"/problems/busy" in received
+        assert b"retry-after: " in received
         assert now() - began < 1.5
         await served[7].send(b"GET /livez HTTP/1.1\r\nHost: a\r\n\r\n")
         assert (await served[7].answer())[0] == 200

@@ -154,7 +154,8 @@ async def test_data_that_is_not_in_the_page_cache_is_read_on_a_thread(tmp_path: 
     monkeypatch.setattr(os, "preadv", lambda *_: 1)
     part = await spool.read(4, 6)
     assert isinstance(part, Stored)
-    assert (os.pread(part.file.fileno(), len(part), part.at), part.at) == (b"two th", 4)
+    assert os.pread(part.file.fileno(), len(part), part.at) == b"two th"
+    assert part.at == 4
     monkeypatch.setattr(os, "preadv", on_disk)
     assert await spool.read(4, 6) == b"two th"
     spool.close()

@@ -37,10 +37,8 @@ async def test_a_push_completes_even_if_the_client_sends_no_eof(here: SshSite) -
                 process.stdin.write(piece)
                 await asyncio.sleep(0.002)
             ran = await process.wait(timeout=20)
-            assert (ran.exit_status, ran.stdout) == (
-                0,
-                pkt(b"unpack ok\n") + pkt(f"ok refs/heads/{ref}\n".encode()) + FLUSH_PKT,
-            )
+            assert ran.exit_status == 0
+            assert ran.stdout == pkt(b"unpack ok\n") + pkt(f"ok refs/heads/{ref}\n".encode()) + FLUSH_PKT
 
 
 async def test_a_client_may_pause_before_sending_a_pack_but_not_while_sending_it(tmp_path: Path) -> None:
@@ -64,7 +62,9 @@ async def test_a_fetch_ends_without_an_error_if_the_client_goes_silent(here: Ssh
         monkeypatch.setattr(fetch, "SILENT_S", 0.1)
         process.stdin.write(pkt(b"command=fetch") + b"0001" + pkt(f"want {here.tip}".encode()) + pkt(b"done") + FLUSH_PKT)
         ran = await process.wait(timeout=60)
-    assert (ran.exit_status, ran.stderr, b"PACK" in ran.stdout) == (0, b"", True)
+    assert ran.exit_status == 0
+    assert ran.stderr == b""
+    assert b"PACK" in ran.stdout
 
 
 async def test_v0_negotiation_finds_common_commits_with_few_processes(here: SshSite) -> None:
@@ -170,12 +170,14 @@ async def test_a_connection_is_not_idle_while_its_client_still_reads(here: SshSi
         await wait_for(lambda: here.request_log.counts["clone", "ok"])
         await asyncio.sleep(0.5)
         ran = await process.wait()
-    assert (ran.exit_status, len(ran.stdout) > 40_000) == (0, True)
+    assert ran.exit_status == 0
+    assert len(ran.stdout) > 40_000
 
 
 async def test_a_fetch_refused_by_git_does_not_count_as_a_node_failure(here: SshSite) -> None:
     await here.git(*V0, "clone", "--shallow-since=2090-01-01", here.url, ok=False)
-    assert (here.request_log.counts["clone", "refused"], here.request_log.counts["clone", "failed"]) == (1, 0)
+    assert here.request_log.counts["clone", "refused"] == 1
+    assert here.request_log.counts["clone", "failed"] == 0
 
 
 async def test_server_memory_stays_bounded_if_a_client_sends_too_fast(here: SshSite, monkeypatch: pytest.MonkeyPatch) -> None:

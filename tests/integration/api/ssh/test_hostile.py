@@ -78,7 +78,8 @@ async def test_a_removed_key_stops_working_on_an_open_connection(here: SshSite) 
         push.stdin.write(pkt(f"{ZERO_OID} {here.tip} refs/heads/new\0report-status".encode()) + FLUSH_PKT + pack_of())
         later = [await connection.run(command) for command in (None, f"git-upload-archive '{WEB}'")]
         for ran in (await fetch.wait(), await old.wait(), await push.wait(), *later):
-            assert (ran.exit_status, ran.stdout) == (1, b"")
+            assert ran.exit_status == 1
+            assert ran.stdout == b""
             assert b"is unknown or was removed" in ran.stderr
 
 
@@ -90,7 +91,9 @@ async def test_a_client_can_run_only_git_commands(here: SshSite) -> None:
             assert (await connection.run(command)).exit_status == 127
         for path in ("../../etc", "--help", f"$(touch {mark})", "ada/web/../web", "ada/web\n", "", "gitquorum/access"):
             ran = await connection.run(f"git-upload-pack '{path}'")
-            assert (ran.exit_status, ran.stdout, ran.stderr[:27]) == (1, b"", b"ERROR: Repository not found"), path
+            assert ran.exit_status == 1, path
+            assert ran.stdout == b"", path
+            assert ran.stderr[:27] == b"ERROR: Repository not found", path
         hostile = {"GIT_PROTOCOL": f"version=2:x=$(touch {mark})", "GIT_TRACE": str(mark), "LD_PRELOAD": str(mark)}
         fetch = pkt(b"command=fetch") + b"0001" + pkt(f"want {here.tip}".encode()) + pkt(b"done") + FLUSH_PKT
         assert b"PACK" in (await connection.run(f"git upload-pack {WEB}", env=hostile, input=fetch)).stdout
@@ -100,7 +103,8 @@ async def test_a_client_can_run_only_git_commands(here: SshSite) -> None:
         for garbage in (b"zzzz", b"0003", pkt(b"want x") + FLUSH_PKT + pkt(b"done"), pkt(b"deepen 1") + FLUSH_PKT, b"0001"):
             for program in ("upload-pack", "receive-pack"):
                 ran = await connection.run(f"git-{program} '{WEB}'", input=garbage)
-                assert (ran.exit_status, ran.stderr[:7]) == (1, b"ERROR: "), (program, garbage)
+                assert ran.exit_status == 1, (program, garbage)
+                assert ran.stderr[:7] == b"ERROR: ", (program, garbage)
                 assert b"this node has ended" not in ran.stderr
 
         assert (await connection.run(subsystem="netconf")).exit_status == 127
@@ -309,4 +313,5 @@ def test_a_new_connection_evicts_an_old_one_from_the_same_network() -> None:
         limiter = ConnectionLimiter[Any](1, lead=1, sure_s=sure_s)
         old = Mock()
         limiter.add(old, network_of("2001:db8::1"))
-        assert (limiter.make_room(network_of("2001:db8::2")), old.evict.called) == (gives_way, gives_way)
+        assert limiter.make_room(network_of("2001:db8::2")) == gives_way
+        assert old.evict.called == gives_way

@@ -67,7 +67,8 @@ async def test_a_waiting_push_shows_progress_unless_quiet_and_ends_with_its_clie
             await kill(killed)
             await wait_for(lambda: limiter.load.waiting == 2)
         said = (await quiet.communicate())[1]
-        assert (b"committed on" in said, b"waits for" in said) == (True, False)
+        assert b"committed on" in said
+        assert b"waits for" not in said
         assert b"committed on" in (await told.communicate())[1]
         refs = (await here.git("ls-remote", here.url)).out
         assert [branch in refs for branch in ("quiet", "told", "killed")] == [True, True, False]

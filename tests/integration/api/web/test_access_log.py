@@ -107,7 +107,8 @@ async def test_a_time_leads_to_its_version_and_a_gap_is_reported(here: WebSite, 
     monkeypatch.setattr(journal, "history", with_gap)
     monkeypatch.setattr(journal, "skipped", AsyncMock(return_value=range(gap, gap + 1)))
     first = (await boss.get("/-/admin/log")).body.decode()
-    assert ([record for _, record in _ROW.findall(first)], f'href="?until={gap}"' in first) == (["late"], True)
+    assert [record for _, record in _ROW.findall(first)] == ["late"]
+    assert f'href="?until={gap}"' in first
     assert f"lacks version {gap}" in await boss.reads(f"/-/admin/log?until={gap}", 503)
 
 

@@ -97,7 +97,8 @@ async def test_each_form_checks_permission_origin_and_confirmation(here: WebSite
         assert step.done(await records(here)), step
         if answer.status == 303:
             page = await boss.get(answer.headers["location"].partition("#")[0])
-            assert (page.status, b"<b>" in page.body) == (200, False), step
+            assert page.status == 200, step
+            assert b"<b>" not in page.body, step
             assert step.fields["do"] == "add" or "✓" in words(page), step
 
 
@@ -139,7 +140,8 @@ async def test_a_webhook_secret_is_shown_only_once(here: WebSite) -> None:
     ada = await here.account("ada")
     eve = await here.account("eve")
     added = await confirm(ada, HOOKS, HOOK)
-    assert (b"whsec_" in added.body, added.headers["cache-control"]) == (True, "no-store")
+    assert b"whsec_" in added.body
+    assert added.headers["cache-control"] == "no-store"
     assert not re.search(rb"whsec_|secret-path", (await ada.get(HOOKS)).body)
     assert "0 webhooks" in await eve.reads(HOOKS)
     assert "no hook ci" in words(await eve.post(HOOKS, {"do": "test", "name": "ci"}))
@@ -161,10 +163,8 @@ async def test_long_lists_are_paged(here: WebSite, monkeypatch: pytest.MonkeyPat
         first = (await boss.get(path + query)).body.decode()
         second = (await boss.get(path + unescape(following.findall(first)[0]))).body.decode()
         listed = [sorted({*re.findall(r'(?:value="|accounts/)(item\d)', page)}) for page in (first, second)]
-        assert (listed, bool(re.search(r'rel="next" href="\?(?!permissions)', second))) == (
-            [["item1", "item2"], ["item3"]],
-            False,
-        ), path
+        assert listed == [["item1", "item2"], ["item3"]], path
+        assert not re.search(r'rel="next" href="\?(?!permissions)', second), path
 
 
 async def test_a_list_can_begin_at_any_name_and_a_form_returns_there(here: WebSite, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -183,7 +183,8 @@ async def test_a_reused_name_shows_no_content_of_the_deleted_repository(world: S
     await here.create("acme/hidden", public=True)
     for path in paths:
         answer = await here.stranger().get(path)
-        assert (answer.status, SECRET.encode() in answer.body) == (404, False)
+        assert answer.status == 404
+        assert SECRET.encode() not in answer.body
 
 
 async def test_tokens_are_accepted_for_downloads_but_not_for_pages(world: SiteWithViewers) -> None:

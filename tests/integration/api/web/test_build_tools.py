@@ -57,8 +57,10 @@ async def test_a_token_is_accepted_in_every_authorization_format(tmp_path):
             assert (await ask(ada.app, "DELETE", f"/repos/{WEB}", headers=forms[0] | browser)).status == 400
         for headers in ({}, {"Accept": "text/html, image/gif", "User-Agent": "Java/21"}):
             private, absent = [await ask(ada.app, "GET", f"/{name}/raw/main:a", headers=headers) for name in (WEB, "ada/no")]
-            assert (private.status, private.headers["www-authenticate"]) == (401, 'Basic realm="gitquorum"')
-            assert (absent.status, absent.body) == (401, private.body)
+            assert private.status == 401
+            assert private.headers["www-authenticate"] == 'Basic realm="gitquorum"'
+            assert absent.status == 401
+            assert absent.body == private.body
 
 
 async def test_anonymous_downloads_of_public_archives_are_rate_limited(tmp_path, monkeypatch):

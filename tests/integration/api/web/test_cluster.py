@@ -59,7 +59,8 @@ async def test_the_cluster_page_shows_different_details_to_each_role(here: WebSi
     assert all(words in own for words in ("ada/Web main ✓ committed", "ada/Web created", "✗ refused"))
     assert b"ada/" not in (await bob.get("/-/cluster")).body.lower()
     for words in ("its history differs", " free", "Largest repositories"):
-        assert (words in everything, words in own) == (True, False), words
+        assert words in everything, words
+        assert words not in own, words
 
 
 async def test_a_hidden_push_looks_like_a_nonexistent_one(here: WebSite) -> None:
@@ -69,7 +70,8 @@ async def test_a_hidden_push_looks_like_a_nonexistent_one(here: WebSite) -> None
     await refuse(here, "refs/heads/topic")
     addresses = await listed(ada)
     nothing = await bob.get(ABSENT)
-    assert (len(addresses), nothing.status) == (3, 404)
+    assert len(addresses) == 3
+    assert nothing.status == 404
     for address in (*addresses, f"{addresses[1]}?repo=ada/web&base=1", "/ada/Web/pushes"):
         assert (await ada.get(address)).status == 200
         assert (await bob.get(address)).body == nothing.body, address
@@ -174,7 +176,8 @@ async def test_a_name_does_not_make_a_repository_look_as_if_it_were_being_repair
     for error in (BeingRepaired("set aside"), ReadUnavailable("this node cannot write the files of acme/repair-kit now")):
         monkeypatch.setattr(cluster, "_page", Mock(side_effect=error))
         answer = await ada.get("/-/cluster")
-        assert (answer.status, b"Being repaired" in answer.body) == (503, isinstance(error, BeingRepaired))
+        assert answer.status == 503
+        assert (b"Being repaired" in answer.body) == isinstance(error, BeingRepaired)
 
 
 async def test_admins_see_all_webhooks_but_not_their_url_paths(tmp_path: Path) -> None:

@@ -53,7 +53,8 @@ async def test_a_sign_in_callback_works_only_once_and_only_in_the_original_brows
         callback = await browser.callback()
         assert "come from corp" in words(await browser.send(f"{callback}&iss=https://elsewhere.invalid"))
         assert "(access_denied)" in words(await browser.send(f"{callback}&error=access_denied"))
-        assert (await browser.account(), await other.account()) == ("", "")
+        assert await browser.account() == ""
+        assert await other.account() == ""
         attempt = dict(browser.cookies)
         assert (await browser.send(callback)).status == 303
         other.cookies = attempt
@@ -122,9 +123,11 @@ async def test_a_first_sign_in_creates_an_account_unless_the_name_is_taken(tmp_p
         browser = it.browser()
         for name in ("Carol@example.org", "renamed"):
             await browser.sign_in(sub="new", preferred_username=name, groups=["Staff"])
-            assert (await browser.account(), it.roles("carol")) == ("carol", {"acme": "read"})
+            assert await browser.account() == "carol"
+            assert it.roles("carol") == {"acme": "read"}
         last = (await it.here.service.access_log.page(0, 100, Consistency.LINEARIZABLE, 0)).changes[-1]
-        assert (last.name in ("carol", "acme"), last.actor) == (True, "operator/sign-in-corp")
+        assert last.name in ("carol", "acme")
+        assert last.actor == "operator/sign-in-corp"
         await it.here.edit({"carol": {"admin": True}})
         unlink = {"do": "unlink", "issuer": "corp", "sure": "yes"}
         assert "confirm with corp first" in words(await browser.send("/git/-/admin/accounts/bob", unlink))
@@ -150,7 +153,8 @@ async def test_a_sign_in_updates_only_the_groups_configured_for_the_issuer(tmp_p
         await it.here.edit({"bob": {"disabled": True}})
         assert "is disabled" in await it.refusal(groups=["Staff"])
         assert "user link" in await it.refusal(sub="new", preferred_username="carol", groups=["Staff"])
-        assert (it.roles("bob"), it.here.service.access.state.members("acme")) == ({"qa": "read"}, {})
+        assert it.roles("bob") == {"qa": "read"}
+        assert it.here.service.access.state.members("acme") == {}
 
 
 async def test_a_company_login_user_signs_in_again_to_confirm_an_action(tmp_path: Path) -> None:

@@ -94,7 +94,8 @@ async def test_alternative_urls_redirect_to_the_canonical_page(here: WebSite, yo
     }.items():
         assert (await you.get(path)).headers["location"] == to
     moved = await ask(you.app, "GET", f"/{WEB}/info/refs?service=git-upload-pack")
-    assert (moved.status, moved.headers["location"]) == (301, f"/{WEB}.git/info/refs?service=git-upload-pack")
+    assert moved.status == 301
+    assert moved.headers["location"] == f"/{WEB}.git/info/refs?service=git-upload-pack"
     assert (await you.get(f"/{WEB}/raw/feature/x/src/a")).body == b"1"
     assert b"Disallow: /*/*/blame/" in (await ask(you.app, "GET", "/robots.txt")).body
     assert (await you.get("/health")).json["ready"], "REST stays REST for a browser"
@@ -220,7 +221,8 @@ async def test_a_raw_file_is_never_served_as_html(here: WebSite, you: Visitor) -
     }
     for name, kind in kinds.items():
         headers = (await you.get(f"/{WEB}/raw/main:{name}")).headers
-        assert (headers["content-type"].partition(";")[0], headers["x-content-type-options"]) == (kind, "nosniff")
+        assert headers["content-type"].partition(";")[0] == kind
+        assert headers["x-content-type-options"] == "nosniff"
         assert "sandbox" in headers["content-security-policy"].split("; ")
     assert headers["content-disposition"] == "attachment; filename=\"a_u.bin\"; filename*=UTF-8''a%22%C3%BC.bin"
 

@@ -37,18 +37,28 @@ async def check_ranges(session, url, **headers):
             return answer.status, await answer.read(), answer.headers
 
     status, body, whole = await fetch()
-    assert (status, body == CONTENT, whole["content-length"], whole["accept-ranges"]) == (200, True, str(SIZE), "bytes"), url
+    assert status == 200, url
+    assert body == CONTENT, url
+    assert whole["content-length"] == str(SIZE), url
+    assert whole["accept-ranges"] == "bytes", url
     status, body, head = await fetch("HEAD")
-    assert (status, body, head["content-length"], head["etag"]) == (200, b"", str(SIZE), whole["etag"]), url
+    assert status == 200, url
+    assert body == b"", url
+    assert head["content-length"] == str(SIZE), url
+    assert head["etag"] == whole["etag"], url
     for asked, (first, end) in RANGES.items():
         status, body, part = await fetch(range=f"bytes={asked}", if_range=whole["etag"])
-        assert (status, body == CONTENT[first:end], part["content-range"]) == (206, True, f"bytes {first}-{end - 1}/{SIZE}")
+        assert status == 206
+        assert body == CONTENT[first:end]
+        assert part["content-range"] == f"bytes {first}-{end - 1}/{SIZE}"
     for other in ('"other"', f"W/{whole['etag']}", "Wed, 30 Dec 2026 20:00:00 GMT"):
         status, _, again = await fetch("HEAD", range="bytes=5-", if_range=other)
-        assert (status, again["content-length"]) == (200, str(SIZE)), (url, other)
+        assert status == 200, (url, other)
+        assert again["content-length"] == str(SIZE), (url, other)
     for asked in (f"{SIZE}-", "-0"):
         status, _, refused = await fetch(range=f"bytes={asked}")
-        assert (status, refused["content-range"]) == (416, f"bytes */{SIZE}"), url
+        assert status == 416, url
+        assert refused["content-range"] == f"bytes */{SIZE}", url
 
 
 async def test_every_file_has_a_length_and_ranges_through_a_node_without_a_copy(tmp_path):
@@ -67,7 +77,9 @@ async def test_every_file_has_a_length_and_ranges_through_a_node_without_a_copy(
         await check_ranges(session, f"{base}/api/v3/repos/{WEB}/releases/assets/{asset}", accept="application/octet-stream")
         await check_ranges(session, f"{base}/api/v3/repos/{WEB}/contents/blob", accept="application/vnd.github.raw")
         async with session.get(f"{base}/{WEB}/raw/main:empty", headers={"range": "bytes=-5"}) as answer:
-            assert (answer.status, answer.content_length, await answer.read()) == (200, 0, b"")
+            assert answer.status == 200
+            assert answer.content_length == 0
+            assert await answer.read() == b""
         assert here.forwarded
 
 
@@ -82,7 +94,9 @@ async def test_every_file_has_a_length_and_ranges_through_a_node_without_a_copy(
 )
 def test_a_download_keeps_its_name_in_any_script(name, fallback, kept):
     plain, _, encoded = _attachment(name).partition("; filename*=UTF-8''")
-    assert (plain, encoded.isascii(), unquote(encoded)) == (f'attachment; filename="{fallback}"', True, kept)
+    assert plain == f'attachment; filename="{fallback}"'
+    assert encoded.isascii()
+    assert unquote(encoded) == kept
 
 
 @pytest.mark.usefixtures("unpaced_queries")
@@ -100,7 +114,8 @@ async def test_scripts_find_the_latest_release_unless_it_is_private(tmp_path):
 
         for path, method, accept in ("latest", "GET", "*/*"), ("latest", "HEAD", "*/*"), ("v1.2", "GET", "application/json"):
             answer = await get(f"releases/{path}", method=method, accept=accept)
-            assert (answer.status, answer.headers["location"]) == (302, f"/{WEB}/releases/tag/v1.2")
+            assert answer.status == 302
+            assert answer.headers["location"] == f"/{WEB}/releases/tag/v1.2"
         assert b'"tag_name":"v1.2"' in (await get("releases/tag/v1.2", accept="application/json")).body
         assert (await get("blob/main/a?raw=true")).headers["location"] == f"/{WEB}/raw/main:a"
         for path in ("releases", "releases/tag/v1.2", "tarball", "zipball/v1.2"):
@@ -108,7 +123,8 @@ async def test_scripts_find_the_latest_release_unless_it_is_private(tmp_path):
         for path in ("releases", "releases/latest", "releases/tag/v1.2", "blob/main/a", "tarball"):
             for token, status in ("", 401), (eve.token, 404):
                 private, absent = [await get(path, token, name=name) for name in (WEB, "acme/absent")]
-                assert (private.status, private.body) == (status, absent.body), path
+                assert private.status == status, path
+                assert private.body == absent.body, path
 
 
 async def test_an_archive_links_to_an_address_that_survives_the_next_push(tmp_path):
@@ -123,9 +139,13 @@ async def test_an_archive_links_to_an_address_that_survives_the_next_push(tmp_pa
         await here.commit(WEB, {"V": "later"}, more=f"reset refs/heads/{first}/main\nfrom refs/heads/main\n\n".encode())
         for answer in before:
             url, _, rest = answer.headers["link"].removeprefix("<").partition(">")
-            assert (rest, url.startswith("http://"), url.endswith(f"?rev={first}")) == ('; rel="immutable"', True, True)
+            assert rest == '; rel="immutable"'
+            assert url.startswith("http://")
+            assert url.endswith(f"?rev={first}")
             again = await you.get("/" + url.split("/", 3)[3], Accept="*/*")
-            assert (again.status, again.body, again.headers["link"]) == (200, answer.body, answer.headers["link"])
+            assert again.status == 200
+            assert again.body == answer.body
+            assert again.headers["link"] == answer.headers["link"]
         with tarfile.open(fileobj=io.BytesIO(before[0].body)) as tar:
             assert tar.extractfile("web-main/V").read() == b"first"
         assert (await you.get(f"/{WEB}/archive/{first}/../../x.tar.gz")).status == 404

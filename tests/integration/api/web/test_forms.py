@@ -131,7 +131,8 @@ async def test_a_form_sent_twice_concurrently_is_applied_once(three: SignedInSit
         assert tuple(sorted(answer.status for answer in answers)) == form.twice, (name, [*map(words, answers)])
     await all_done(three)
     after = await three.versions()
-    assert (after["ada/shop"], after[str(ACCESS_REPOSITORY)] - before[str(ACCESS_REPOSITORY)]) == (1, len(FORMS) - 1)
+    assert after["ada/shop"] == 1
+    assert after[str(ACCESS_REPOSITORY)] - before[str(ACCESS_REPOSITORY)] == len(FORMS) - 1
 
 
 async def test_a_form_preserves_concurrent_changes_to_the_same_record(three: SignedInSite) -> None:
@@ -157,7 +158,8 @@ async def test_a_stolen_cookie_cannot_widen_access(world: SignedInSite) -> None:
     for form in (FORMS["make"], FORMS["branch"], FORMS["unprotect"], loosen):
         for token in ("", thief.token, weak.token, world.ada.cookie, Credential.of(world.ada.token).sha256):
             answer = await world.ada.post(form.path, {**form.fields, "sure": "yes", "token": token})
-            assert (answer.status, "not the token ada/browser" in words(answer)) == (403, True)
+            assert answer.status == 403
+            assert "not the token ada/browser" in words(answer)
             assert not token or token.encode() not in answer.body
         await world.ada.post(form.path, form.fields)
     assert (await world.ada.post(SETTINGS, {"do": "protect", "pattern": "qa"})).status == 303
@@ -179,7 +181,9 @@ async def test_a_new_token_works_and_is_shown_once(world: SignedInSite) -> None:
     reader = world.site.stranger()
     await reader.post("/-/sign-in", {"token": secret})
     said = await reader.reads("/-/account")
-    assert ("laptop this session" in said, "browser" in said, "New token" in said) == (True, False, False)
+    assert "laptop this session" in said
+    assert "browser" not in said
+    assert "New token" not in said
     assert "may only read" in await reader.reads("/-/new", 403)
     assert b'"filled" href="/-/new' not in (await reader.get("/")).body
     assert b'"filled" href="/-/new' in (await world.ada.get("/")).body
@@ -202,7 +206,8 @@ async def test_a_refused_form_is_shown_again_with_the_users_input(world: SignedI
     ):
         answer = await world.ada.post(path, world.sure(fields | typed))
         values = [unescape(each) for each in re.findall(r'value="([^"]*)"', answer.body.decode())]
-        assert (answer.status in (409, 422), said in words(answer)) == (True, True), words(answer)
+        assert answer.status in (409, 422), words(answer)
+        assert said in words(answer), words(answer)
         assert {*typed.values()} <= {*values}
         assert world.ada.token not in values
     assert "not a branch" in words(await world.ada.post(SETTINGS, world.sure({"do": "branch", "branch": "gone"})))
@@ -213,7 +218,9 @@ async def test_resubmitting_the_create_form_fails_if_the_repository_was_deleted(
     await world.ada.post("/-/new", NEW)
     await world.site.service.names.delete(RepositoryName.parse("ada/shop"), by=OPERATOR, key=None)
     answer = await world.ada.post("/-/new", NEW)
-    assert (answer.status, "was then deleted" in words(answer), KEY.encode() in answer.body) == (409, True, False)
+    assert answer.status == 409
+    assert "was then deleted" in words(answer)
+    assert KEY.encode() not in answer.body
 
 
 async def test_an_unknown_outcome_is_reported_and_the_form_can_be_resubmitted(tmp_path: Path) -> None:
@@ -232,7 +239,9 @@ async def test_an_unknown_outcome_is_reported_and_the_form_can_be_resubmitted(tm
         network.rule = rule
         answer = await ada.post("/-/new", NEW)
         network.rule = usual
-        assert (answer.status, "The outcome is unknown" in words(answer), bool(lost)) == (202, True, True), words(answer)
+        assert answer.status == 202, words(answer)
+        assert "The outcome is unknown" in words(answer), words(answer)
+        assert lost, words(answer)
         (link,) = re.findall(r'href="(/-/push/[\w.-]+\?repo=ada/shop&amp;base=0)"', answer.body.decode())
         assert "ada/shop" in await ada.reads(unescape(link))
         assert KEY.encode() in answer.body

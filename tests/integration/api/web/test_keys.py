@@ -24,7 +24,9 @@ async def test_an_ssh_key_can_be_added_listed_and_removed(tmp_path: Path) -> Non
             assert made.service.access.state.records[holder].keys["desk"].by == "ada/browser"
             assert "already a key" in words(await ada.post(page, {**fields, "key": public_line()}))
             private = await ada.post(page, {**fields, "key": new_pair()})
-            assert (private.status, "a private key" in words(private), b"BEGIN" in private.body) == (422, True, False)
+            assert private.status == 422
+            assert "a private key" in words(private)
+            assert b"BEGIN" not in private.body
         for page in ("/-/account", "/ada/web/settings"):
             assert (await ada.post(page, {"do": "unkey", "name": "desk", "sure": "1"})).status == 303
             assert "SHA256:" not in await ada.reads(page)
@@ -43,7 +45,8 @@ async def test_both_clone_urls_are_offered_with_or_without_a_key(tmp_path: Path)
                 assert f"HTTP {command} {config.client_url}/{name}.git" in shown
                 assert f"SSH {command} {config.ssh_url}/{name}.git" in shown
         shown = await made.stranger().reads("/ada/web")
-        assert (f"git clone {config.client_url}/ada/web.git" in shown, "ssh://" in shown) == (True, False)
+        assert f"git clone {config.client_url}/ada/web.git" in shown
+        assert "ssh://" not in shown
 
 
 async def test_a_write_token_cannot_add_a_key(tmp_path: Path) -> None:

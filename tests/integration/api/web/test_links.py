@@ -83,7 +83,8 @@ async def test_everything_works_under_a_path_prefix_behind_nginx(tmp_path, slash
             await until(lambda: connects("127.0.0.1", port), every_s=0.05)
             await asyncio.to_thread(push_and_clone_a_large_file, tmp_path, url.replace("//", f"//ci:{ada.token}@"))
             report = await crawl(url, WEB, ada.token, 200)
-            assert (report.problems, report.statuses[f"{url}/{WEB}/raw/main:big"]) == ([], 200)
+            assert report.problems == []
+            assert report.statuses[f"{url}/{WEB}/raw/main:big"] == 200
             async with (
                 aiohttp.ClientSession(headers={"Authorization": f"Bearer {ada.token}"}) as session,
                 session.get(f"{url}/repos?limit=1") as first,

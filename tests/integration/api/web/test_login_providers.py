@@ -118,7 +118,8 @@ async def test_every_advised_command_works_as_printed_and_keeps_the_other_links(
             assert by_git == by_rest == [*by_page, by_git[2]]
             await admin.run(by_git[0])
             known.append(claims)
-            assert (await git_account(it, **claims), await browser_account(it, **claims)) == ("bob", "bob")
+            assert await git_account(it, **claims) == "bob"
+            assert await browser_account(it, **claims) == "bob"
         assert [await git_account(it, **claims) for claims in known] == ["bob"] * 6
 
         await admin.run(advised((await with_jwt(it, refs, {"sub": "-job"})).body.decode(), "deploy")[2])
@@ -171,7 +172,8 @@ async def test_a_groups_overage_is_read_from_microsoft_graph(tmp_path):
             (entra("00u1", hasgroups=True), WEB_TEAM, {"web": "write"}),
         ):
             it.corp.member_objects = 200, {"value": [*MANY, group]}
-            assert (await browser_account(it, **claims), it.roles("bob")) == ("bob", roles)
+            assert await browser_account(it, **claims) == "bob"
+            assert it.roles("bob") == roles
         for it.corp.member_objects, status, said in (
             ((403, {"error": {"code": "Authorization_RequestDenied"}}), 422, "add User.Read"),
             ((429, {"error": {"code": "TooManyRequests"}}), 503, "answered 429"),
@@ -179,7 +181,9 @@ async def test_a_groups_overage_is_read_from_microsoft_graph(tmp_path):
             ((200, {}), 503, "missing required field"),
         ):
             assert said in await it.refusal(status, **overage)
-        assert (it.roles("bob"), set(it.corp.tokens_seen), named.tokens_seen) == ({"web": "write"}, {"Bearer opaque"}, [])
+        assert it.roles("bob") == {"web": "write"}
+        assert set(it.corp.tokens_seen) == {"Bearer opaque"}
+        assert named.tokens_seen == []
 
 
 async def test_a_groups_overage_that_cannot_be_read_refuses_the_sign_in_and_changes_nothing(tmp_path):
@@ -192,7 +196,8 @@ async def test_a_groups_overage_that_cannot_be_read_refuses_the_sign_in_and_chan
             with capture_logs() as logged:
                 assert said in await it.refusal(**entra("00u1", **elsewhere(endpoint=f"{it.corp.url}/claims")))
             assert "claim of an issuer not read" in [each["event"] for each in logged]
-            assert (it.roles("bob"), it.corp.tokens_seen) == ({"acme": "read"}, [])
+            assert it.roles("bob") == {"acme": "read"}
+            assert it.corp.tokens_seen == []
 
 
 async def test_aggregated_and_distributed_claims_are_read_only_from_configured_sources(tmp_path):
@@ -222,7 +227,10 @@ async def test_aggregated_and_distributed_claims_are_read_only_from_configured_s
         ):
             assert said in await it.refusal(status, **elsewhere(**source))
         assert it.roles("bob") == {"acme": "read"}
-        assert (allowed.tokens_seen, it.corp.tokens_seen, other.tokens_seen, other.asked) == (["Bearer theirs"], [None], [], 0)
+        assert allowed.tokens_seen == ["Bearer theirs"]
+        assert it.corp.tokens_seen == [None]
+        assert other.tokens_seen == []
+        assert other.asked == 0
 
 
 async def test_user_info_may_be_signed_and_is_read_only_if_a_claim_is_needed(tmp_path):
@@ -239,7 +247,8 @@ async def test_user_info_may_be_signed_and_is_read_only_if_a_claim_is_needed(tmp
             it.corp.user_info = it.corp.signs(**{**claims, **wrong})
             assert "could not complete" in await it.refusal(503, sub="new")
         it.corp.user_info = it.corp.signs(**claims)
-        assert (await browser_account(it, sub="new"), it.roles("carol")) == ("carol", {"acme": "read"})
+        assert await browser_account(it, sub="new") == "carol"
+        assert it.roles("carol") == {"acme": "read"}
 
 
 async def test_only_an_authentication_during_the_attempt_confirms_a_session(tmp_path):
@@ -248,7 +257,8 @@ async def test_only_an_authentication_during_the_attempt_confirms_a_session(tmp_
         assert "max_age" not in (await browser.send("/git/-/sign-in/corp")).headers["location"]
         await browser.sign_in(auth_time=1)
         asked = dict(parse_qsl(urlsplit((await browser.send(CONFIRM)).headers["location"]).query))
-        assert (asked["prompt"], asked["max_age"]) == ("login", "0")
+        assert asked["prompt"] == "login"
+        assert asked["max_age"] == "0"
         now_s = browser.times()["iat"]
         for claims, said in (
             ({"auth_time": now_s - 120}, "reused an earlier sign-in"),
@@ -389,4 +399,5 @@ async def test_claims_that_the_issuer_signed_for_another_person_give_no_role(tmp
         it.corp.distributed = foreign
         assert "different user" in await it.refusal(503, **elsewhere(endpoint=f"{it.corp.url}/claims"))
         assert it.roles("bob") == {}
-        assert (await browser_account(it, **elsewhere(JWT=own)), it.roles("bob")["web"]) == ("bob", "admin")
+        assert await browser_account(it, **elsewhere(JWT=own)) == "bob"
+        assert it.roles("bob")["web"] == "admin"

@@ -98,4 +98,5 @@ async def test_the_paginated_history_of_a_file_follows_renames(here: WebSite, mo
     assert file_history.history_of(Git(str(here.client(WEB))), tip, "a", 100).hurried
     monkeypatch.setattr(file_history, "_earlier_path", lambda *_: "ä b")  # the time runs out only after the rename is found
     history = file_history.history_of(Git(str(here.client(WEB))), tip, "a", 100)
-    assert (len(history.oids), history.hurried) == (52, True)
+    assert len(history.oids) == 52
+    assert history.hurried is True

@@ -87,7 +87,8 @@ async def test_every_label_is_shown_and_a_fork_does_not_name_its_parent(tmp_path
         for row in ("ada/copy go public, archived, fork", "ada/own private", "zed/docs internal"):
             assert re.search(rf"{row} \d+ November", listed)
         page = await here.stranger().reads("/ada/copy")
-        assert ("ada / copy public, archived, fork Files" in page, "hidden" in page + listed) == (True, False)
+        assert "ada / copy public, archived, fork Files" in page
+        assert "hidden" not in page + listed
 
 
 async def test_a_search_does_not_reveal_the_new_name_of_a_hidden_owner(tmp_path: Path) -> None:

@@ -81,7 +81,9 @@ async def test_sign_in_redirects_only_to_this_server(here: WebSite) -> None:
 
 async def test_a_wrong_token_is_rejected_and_never_echoed(here: WebSite) -> None:
     answer = await here.stranger().post("/-/sign-in", {"token": "gqt_wrong"})
-    assert (answer.status, b"unknown or was revoked" in answer.body, b"gqt_wrong" in answer.body) == (422, True, False)
+    assert answer.status == 422
+    assert b"unknown or was revoked" in answer.body
+    assert b"gqt_wrong" not in answer.body
 
 
 async def test_an_operator_secret_is_valid_for_a_minute_and_only_for_the_web_ui(here: WebSite) -> None:

@@ -27,7 +27,8 @@ def contrast(one: str, other: str) -> float:
 
 
 def test_contrast_is_computed_as_in_wcag() -> None:
-    assert (round(contrast("000000", "ffffff"), 2), round(contrast("ffffff", "767676"), 2)) == (21, 4.54)
+    assert round(contrast("000000", "ffffff"), 2) == 21
+    assert round(contrast("ffffff", "767676"), 2) == 4.54
 
 
 @pytest.mark.parametrize("scheme", [0, 1], ids=["light", "dark"])

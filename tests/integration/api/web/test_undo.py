@@ -25,7 +25,8 @@ async def test_a_writer_restores_a_branch_and_a_reader_cannot(tmp_path):
         assert "changed meanwhile" in words(await writer.post("/acme/web/restore", form | {"expected": first}))
         tip = await here.commit("acme/web", {"a": "4"})
         rewind = await writer.post("/acme/web/restore", {"ref": "refs/heads/main", "to": first, "expected": tip})
-        assert (rewind.status, "force needs admin" in words(rewind)) == (409, True)
+        assert rewind.status == 409
+        assert "force needs admin" in words(rewind)
 
         assert (await writer.post("/acme/web/restore", form)).status == 303
         assert f"already points to {lost[:7]}" in await writer.reads(link)

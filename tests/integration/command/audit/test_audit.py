@@ -180,7 +180,8 @@ def test_unexpected_voter_sets_must_be_trusted_explicitly(recorded: Recorded, di
 def test_the_audit_supports_text_and_csv_output(recorded: Recorded, disk: Path, capsys: Capture) -> None:
     run(recorded, disk, Csv())
     rows = list(csv.DictReader(io.StringIO(capsys.readouterr().out)))
-    assert (rows[-1]["who"], rows[-1]["what"]) == ("carol/write", MAIN)
+    assert rows[-1]["who"] == "carol/write"
+    assert rows[-1]["what"] == MAIN
     run(recorded, disk, Text())
     said = capsys.readouterr().out
     assert f"carol/write           node-2    alice/project         {MAIN} none → {oid(1)}" in said

@@ -106,7 +106,8 @@ def test_up_starts_only_the_nodes_that_are_not_running(home: Home, options: UpOp
     result = up(home, UpOptions(), Recorder())
     after = pids(home)
     assert result["started"] == ["node-2"]
-    assert (after["node-1"], after["node-3"]) == (before["node-1"], before["node-3"])
+    assert after["node-1"] == before["node-1"]
+    assert after["node-3"] == before["node-3"]
     assert after["node-2"] not in (None, before["node-2"])
 
 

@@ -90,7 +90,8 @@ async def test_limits_wait_until_git_has_dropped_the_saved_user_id_of_root(git: 
     monkeypatch.setattr(os, "getresuid", lambda: (65_534, 65_534, 0))
     monkeypatch.setattr(resource, "prlimit", refusing)
     async with await git.start(lambda: shell(git, "read line", tmp_path)) as process:
-        assert (refusals, prlimit(process.spawned.process.pid, resource.RLIMIT_CPU)) == ([], (7, 8))
+        assert refusals == []
+        assert prlimit(process.spawned.process.pid, resource.RLIMIT_CPU) == (7, 8)
 
 
 async def test_ending_git_also_kills_children_that_ignore_sigterm(git: Git, tmp_path: Path) -> None:

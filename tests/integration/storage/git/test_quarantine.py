@@ -129,7 +129,8 @@ async def test_a_pre_receive_hook_has_a_time_limit(
 
 async def test_a_push_without_objects_creates_no_pack(objects: DiskObjects) -> None:
     async with await receive(objects, pack_of()) as received:
-        assert (received.packs, received.inline) == ((), ())
+        assert received.packs == ()
+        assert received.inline == ()
     assert left_in_quarantine(objects) == []
 
 

@@ -182,7 +182,8 @@ def test_the_pack_of_an_aborted_change_stays_in_memory_for_the_retry() -> None:
     packs.release(old.sha256)
     packs.release(retried.sha256)
     packs.add([third])
-    assert (packs.get(old.sha256), packs.get(retried.sha256)) == (None, retried)
+    assert packs.get(old.sha256) is None
+    assert packs.get(retried.sha256) == retried
     packs.retain(retried.sha256)
     with pytest.raises(Busy):
         packs.add([fourth])
@@ -209,7 +210,8 @@ async def test_an_interrupted_download_resumes_where_it_stopped(objects: DiskObj
     holder.fail_after = 1 << 62
     await objects.stage_downloaded(pack, holder.read)
     (_, first), (_, resumed), (index, _) = holder.asked
-    assert (first, index) == (0, True)
+    assert first == 0
+    assert index is True
     assert resumed >= 100_000
 
 

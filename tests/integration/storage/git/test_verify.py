@@ -159,7 +159,8 @@ async def test_a_repair_downloads_a_damaged_pack_even_if_a_copy_is_staged(object
     flipped(path if part == "pack" else index, 50)
     found = await objects.checker.verify_pack(value.name, ref, spend)
     assert isinstance(found, Finding)
-    assert (found.part, found.pack) == (part, ref)
+    assert found.part == part
+    assert found.pack == ref
 
     async def wrong(is_index: bool, offset: int) -> AsyncIterator[bytes]:
         yield whole[is_index][offset:-1] + b"?"

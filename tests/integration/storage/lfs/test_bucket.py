@@ -63,7 +63,8 @@ async def test_an_upload_is_refused_if_the_bucket_did_not_store_it(
     with pytest.raises(BucketFailed):
         await upload(cluster, A, LOGO)
     await until(lambda: server.fired[fault])
-    assert (server.fired[fault], len((await cluster.read(A)).files)) == (1, 0)
+    assert server.fired[fault] == 1
+    assert len((await cluster.read(A)).files) == 0
 
 
 async def test_corrupt_content_is_neither_stored_nor_served(cluster: InProcessCluster, server: Bucket) -> None:
@@ -106,10 +107,12 @@ async def test_a_batch_request_returns_429_only_for_retryable_bucket_errors(clus
         return await ask(app, "POST", f"/{NAME}.git/info/lfs/objects/batch", body, headers)
 
     server.overloaded = 2
-    assert ((await batch()).json["objects"], server.overloaded) == (named, 0)
+    assert (await batch()).json["objects"] == named
+    assert server.overloaded == 0
     server.overloaded = 3
     answer = await batch()
-    assert (answer.status, answer.headers["retry-after"]) == (429, "2")
+    assert answer.status == 429
+    assert answer.headers["retry-after"] == "2"
     server.fault = "revoked"
     answer = await batch()
     assert answer.status == 503

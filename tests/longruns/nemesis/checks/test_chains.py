@@ -94,7 +94,8 @@ def test_a_write_to_a_recreated_repository_is_replayed_from_an_empty_state() -> 
     deleted = Change(3, "d3", "d2", "delete", (Request("x3", ()),))
     again = Change(4, "d4", "d3", "create", (Request("x4", ()),))
     states, broken = replay([created(), MAIN_A, deleted, again])
-    assert (states, broken) == ([None, (), (("main", "a"),), None, ()], [])
+    assert states == [None, (), (("main", "a"),), None, ()]
+    assert broken == []
     assert replay([created(), MAIN_A, deleted, MAIN_B])[1]
 
 

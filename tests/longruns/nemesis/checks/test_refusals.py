@@ -34,7 +34,9 @@ def down(*nodes, start=99.0, end=103.0):
 )
 def test_a_refusal_without_an_outage_is_unjustified(refused):
     found = check_refusals([refused, request(Outcome.COMMITTED, "")], [])
-    assert (found.unjustified, found.justified, found.had_to_succeed) == ([refused], 0, 2)
+    assert found.unjustified == [refused]
+    assert found.justified == 0
+    assert found.had_to_succeed == 2
 
 
 @pytest.mark.parametrize(
@@ -54,7 +56,8 @@ def test_a_refusal_without_an_outage_is_unjustified(refused):
 )
 def test_old_values_missing_rights_and_overload_need_no_outage(outcome, reason):
     found = check_refusals([request(outcome, reason)], [])
-    assert (found.unjustified, found.justified) == ([], 0)
+    assert found.unjustified == []
+    assert found.justified == 0
 
 
 @pytest.mark.parametrize(
@@ -74,12 +77,16 @@ def test_old_values_missing_rights_and_overload_need_no_outage(outcome, reason):
 )
 def test_only_a_recent_outage_of_the_asked_node_or_of_a_majority_justifies_a_refusal(outages, justified):
     found = check_refusals([request()], outages)
-    assert (found.justified, len(found.unjustified), found.had_to_succeed) == (justified, not justified, not justified)
+    assert found.justified == justified
+    assert len(found.unjustified) == (not justified)
+    assert found.had_to_succeed == (not justified)
 
 
 def test_a_refusal_after_the_limit_is_justified_and_counted():
     found = check_refusals([request(end=160.1)], [])
-    assert (found.justified, found.at_limit, found.unjustified) == (1, 1, [])
+    assert found.justified == 1
+    assert found.at_limit == 1
+    assert found.unjustified == []
 
 
 @pytest.mark.parametrize(

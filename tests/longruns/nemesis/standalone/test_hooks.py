@@ -15,5 +15,6 @@ def test_webhooks_report_every_ref_and_leak_no_secret_repository_despite_faults(
     done = subprocess.run(command, capture_output=True, text=True, check=False, timeout=280)
     assert done.returncode == 0, done.stdout + done.stderr
     result = json.loads(done.stdout)
-    assert (result["pushes"]["acknowledged"], result["violations"]) == (60, [])
+    assert result["pushes"]["acknowledged"] == 60
+    assert result["violations"] == []
     assert result["repositories_behind_at_return"]

@@ -14,5 +14,6 @@ def test_every_unknown_outcome_is_resolved_correctly_after_a_disk_loss() -> None
     done = subprocess.run(command, capture_output=True, text=True, check=False, timeout=280)
     assert done.returncode == 0, done.stdout + done.stderr
     result = json.loads(done.stdout)
-    assert (result["not known"], result["violations"]) == (0, [])
+    assert result["not known"] == 0
+    assert result["violations"] == []
     assert result["not known by its id alone"], "no record was lost"

@@ -137,7 +137,8 @@ async def test_discarding_a_body_stops_at_the_size_and_time_limits() -> None:
     await body.skip(35, 1)
     early = body.ended
     await body.skip(1000, 1)
-    assert (early, body.ended) == (False, True)
+    assert early is False
+    assert body.ended is True
     await body_of([b"x"], cut="stall").skip(1000, 0.01)
     await body_of([b"x"], cut="hang up").skip(1000, 0.01)
 

@@ -40,7 +40,8 @@ async def test_concurrent_requests_that_arrive_in_pieces_do_not_block_each_other
             share.complete()
 
     await asyncio.gather(*(request() for _ in range(100)))
-    assert (most_held, budget.held) == (BYTES_MAX, 0)
+    assert most_held == BYTES_MAX
+    assert budget.held == 0
 
 
 @simulated

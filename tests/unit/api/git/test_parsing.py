@@ -80,7 +80,9 @@ def test_the_push_parser_reads_shallow_lines_and_capabilities_and_options() -> N
     data = head + encoded([Command("refs/heads/a", ZERO_OID, B)], capabilities, [b"ci.skip", b"a=b"])
     request, rest = parse(data + b"PACK")
     assert request
-    assert (request.shallow, request.options, rest) == ((A,), (b"ci.skip", b"a=b"), b"PACK")
+    assert request.shallow == (A,)
+    assert request.options == (b"ci.skip", b"a=b")
+    assert rest == b"PACK"
     assert request.atomic
     assert request.quiet
     assert request.side_band

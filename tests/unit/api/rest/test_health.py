@@ -27,7 +27,9 @@ def app(service: FakeService, tmp_path: Path) -> Any:
 
 async def test_health_reports_the_node_its_peers_and_its_broker(app: Any) -> None:
     health = (await ask(app, "GET", "/health")).json
-    assert (health["node_id"], health["status"], health["peer_count"]) == ("node-1", "ok", 2)
+    assert health["node_id"] == "node-1"
+    assert health["status"] == "ok"
+    assert health["peer_count"] == 2
     assert [(peer["node_id"], peer["state"]) for peer in health["peers"]] == [("node-2", "alive"), ("node-3", "alive")]
     assert health["broker"] == {"name": "direct", "state": "up", "detail": "no broker", "fallback": []}
     assert 0 <= health["cpu_percent"] <= 100
@@ -38,7 +40,8 @@ async def test_health_returns_200_and_degraded_if_a_peer_is_suspected(app: Any, 
     peer = PeerState(SECOND, "http://127.0.0.1:3002", "suspected", "no answer for 3 s")
     service.node = replace(service.status.state(), peers=(peer,))
     answer = await ask(app, "GET", "/health")
-    assert (answer.status, answer.json["status"]) == (200, "degraded")
+    assert answer.status == 200
+    assert answer.json["status"] == "degraded"
 
 
 @pytest.mark.parametrize(
@@ -78,7 +81,8 @@ async def test_the_sampler_notices_when_the_pre_receive_program_changes(tmp_path
     assert read_sample(config).pre_receive == f"{program}: No such file or directory"
     program.write_text("exit 0")
     first = read_sample(config).pre_receive
-    assert (len(first), read_sample(config).pre_receive) == (64, first)
+    assert len(first) == 64
+    assert read_sample(config).pre_receive == first
     program.write_text("exit 11")
     assert read_sample(config).pre_receive != first
 

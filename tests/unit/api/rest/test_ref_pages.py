@@ -22,5 +22,6 @@ async def test_refs_are_sorted_once_per_version_and_hidden_refs_are_omitted(monk
     monkeypatch.setattr(ref_pages, "visible", lambda refs: sorts.append(1) or sort(refs))
     register = with_refs(Register(RepoId("a/b"), VOTERS, refs=EMPTY), "refs/tags/b", "refs/home/3/tags/b", "refs/heads/a")
     assert await pages.names_after(register, "", 1) == ["refs/heads/a"]
-    assert (await pages.names_after(register, "refs/heads/a", 5), len(sorts)) == (["refs/tags/b"], 1)
+    assert await pages.names_after(register, "refs/heads/a", 5) == ["refs/tags/b"]
+    assert len(sorts) == 1
     assert await pages.names_after(with_refs(register, "refs/tags/c"), "refs/tags/b", 5) == ["refs/tags/c"]

@@ -90,14 +90,16 @@ async def test_an_unknown_outcome_is_202_and_points_to_its_transaction(app: Any,
 async def test_a_retry_with_the_same_key_gets_the_original_response(app: Any, service: FakeService) -> None:
     first = await create(app, **{"Idempotency-Key": "k1"})
     again = await create(app, **{"Idempotency-Key": "k1"})
-    assert (again.status, again.json) == (201, first.json)
+    assert again.status == 201
+    assert again.json == first.json
     assert len(service.entries[RepoId("alice/project")]) == 1
 
 
 async def test_reusing_an_idempotency_key_for_another_repository_is_422(app: Any, service: FakeService) -> None:
     await create(app, **{"Idempotency-Key": "k1"})
     answer = await create(app, "alice/other", **{"Idempotency-Key": "k1"})
-    assert (answer.status, answer.json["type"]) == (422, "/problems/key-reused")
+    assert answer.status == 422
+    assert answer.json["type"] == "/problems/key-reused"
     assert RepoId("alice/other") not in service.registers
 
 
@@ -106,7 +108,8 @@ async def test_another_node_also_detects_a_misused_idempotency_key(service: Fake
     other = create_app(service, make_config(tmp_path))
     body = {"repo_id": "alice/project", "head": "refs/heads/trunk"}
     answer = await ask(other, "POST", "/repos", json_body=body, headers={"Idempotency-Key": "k1"})
-    assert (answer.status, answer.json["type"]) == (422, "/problems/key-reused")
+    assert answer.status == 422
+    assert answer.json["type"] == "/problems/key-reused"
 
 
 @pytest.mark.parametrize("key", ["", "two words", "k" * 129, "ü"])
@@ -122,7 +125,8 @@ async def test_a_malformed_key_is_422(app: Any, service: FakeService, key: str) 
 )  # fmt: skip
 async def test_an_invalid_name_is_422_and_has_no_effect(app: Any, service: FakeService, name: str) -> None:
     answer = await create(app, name)
-    assert (answer.status, answer.json["type"]) == (422, "/problems/bad-name")
+    assert answer.status == 422
+    assert answer.json["type"] == "/problems/bad-name"
     assert service.calls == []
 
 
@@ -176,7 +180,8 @@ async def test_a_repository_is_shown_with_version_digest_and_size(service: FakeS
 @pytest.mark.parametrize("path", ["", "/refs", "/replicas", "/history", "/sweep"])
 async def test_an_absent_repository_is_404_on_every_route(app: Any, path: str) -> None:
     answer = await ask(app, "GET", f"/repos/alice/none{path}")
-    assert (answer.status, answer.json["type"]) == (404, "/problems/repository-absent")
+    assert answer.status == 404
+    assert answer.json["type"] == "/problems/repository-absent"
 
 
 @pytest.mark.parametrize("path", ["", "/refs", "/replicas", "/history", "/sweep"])
@@ -184,7 +189,8 @@ async def test_only_local_reads_are_served_without_a_majority(app: Any, service:
     await create(app)
     service.reads_fail = True
     answer = await ask(app, "GET", f"/repos/alice/project{path}")
-    assert (answer.status, answer.json["type"]) == (503, "/problems/read-unavailable")
+    assert answer.status == 503
+    assert answer.json["type"] == "/problems/read-unavailable"
     assert "retry-after" in answer.headers
     local = await ask(app, "GET", f"/repos/alice/project{path}", headers={"X-Gitquorum-Consistency": "local"})
     assert local.status == 200
@@ -220,7 +226,8 @@ async def test_an_invalid_consistency_or_version_header_is_400(
     await create(app)
     service.calls.clear()
     answer = await ask(app, "GET", f"/repos/alice/project{path}", headers=given)
-    assert (answer.status, answer.json["type"]) == (400, "/problems/bad-header")
+    assert answer.status == 400
+    assert answer.json["type"] == "/problems/bad-header"
     assert answer.headers["content-type"] == "application/problem+json"
     assert given[0][0] in answer.json["detail"]
     assert allowed in answer.json["detail"]
@@ -230,7 +237,8 @@ async def test_an_invalid_consistency_or_version_header_is_400(
 async def test_every_repository_response_includes_the_repository_version(app: Any, service: FakeService) -> None:
     made = await create(app)
     digest = service.registers[RepoId("alice/project")].position.digest
-    assert (made.headers["x-gitquorum-version"], made.headers["x-gitquorum-digest"]) == ("1", digest)
+    assert made.headers["x-gitquorum-version"] == "1"
+    assert made.headers["x-gitquorum-digest"] == digest
     for consistency in ("local", "linearizable"):
         for path in ("", "/refs", "/replicas", "/history"):
             asked = {"X-Gitquorum-Consistency": consistency.upper(), "X-Gitquorum-Min-Version": "1"}
@@ -245,13 +253,15 @@ async def test_every_repository_response_includes_the_repository_version(app: An
         assert answer.headers["x-gitquorum-version"] == ("1" if status == 503 else "2")
     service.reads_fail = True
     answer = await ask(app, "GET", "/repos/alice/project")
-    assert (answer.status, answer.headers["x-gitquorum-version"]) == (503, "2")
+    assert answer.status == 503
+    assert answer.headers["x-gitquorum-version"] == "2"
 
 
 async def test_a_node_behind_the_requested_version_returns_503(app: Any) -> None:
     await create(app)
     answer = await ask(app, "GET", "/repos/alice/project", headers={"X-Gitquorum-Min-Version": "2"})
-    assert (answer.status, answer.json["type"]) == (503, "/problems/version-not-reached")
+    assert answer.status == 503
+    assert answer.json["type"] == "/problems/version-not-reached"
     assert answer.headers["retry-after"] == "1"
     assert "version 2" in answer.json["detail"]
 
@@ -259,7 +269,9 @@ async def test_a_node_behind_the_requested_version_returns_503(app: Any) -> None
 async def test_a_deleted_repository_is_gone_and_deleting_it_again_is_404(app: Any) -> None:
     await create(app)
     answer = await ask(app, "DELETE", "/repos/alice/project")
-    assert (answer.status, answer.json["deleted"], answer.json["version"]) == (200, True, 2)
+    assert answer.status == 200
+    assert answer.json["deleted"] is True
+    assert answer.json["version"] == 2
     assert (await ask(app, "GET", "/repos/alice/project")).status == 404
     assert (await ask(app, "DELETE", "/repos/alice/project")).status == 404
 
@@ -268,7 +280,8 @@ async def test_a_deletion_retried_with_the_same_key_gets_the_original_response(a
     await create(app)
     first = await ask(app, "DELETE", "/repos/alice/project", headers={"Idempotency-Key": "d1"})
     again = await ask(app, "DELETE", "/repos/alice/project", headers={"Idempotency-Key": "d1"})
-    assert (again.status, again.json) == (200, first.json)
+    assert again.status == 200
+    assert again.json == first.json
 
 
 @pytest.mark.parametrize(("fate", "status"), [(OutcomeKind.ABORTED, 503), (OutcomeKind.UNKNOWN, 202)])
@@ -293,7 +306,8 @@ async def test_the_repository_list_is_paginated_with_a_cursor_and_a_link_header(
         link = answer.headers.get("link", "")
         assert bool(link) == (answer.json["next"] is not None)
         target = link.partition("<")[2].partition(">")[0]
-    assert (seen, pages) == ([f"alice/p{n}" for n in range(5)], 3)
+    assert seen == [f"alice/p{n}" for n in range(5)]
+    assert pages == 3
     assert answer.headers["x-gitquorum-consistency"] == "local"
 
 
@@ -332,7 +346,8 @@ async def test_a_history_page_ends_early_if_it_has_too_many_updates(app: Any, se
     assert len(answer.json["changes"]) == 11
     assert answer.json["next"] == 11
     request = answer.json["changes"][-1]["requests"][0]
-    assert (len(request["updates"]), request["update_count"]) == (1000, 1200)
+    assert len(request["updates"]) == 1000
+    assert request["update_count"] == 1200
 
 
 async def test_the_replicas_endpoint_lists_every_node(app: Any) -> None:
@@ -350,7 +365,8 @@ async def test_the_replicas_endpoint_lists_every_node(app: Any) -> None:
 )  # fmt: skip
 async def test_a_query_that_is_not_understood_is_422(app: Any, service: FakeService, target: str) -> None:
     answer = await ask(app, "GET", target)
-    assert (answer.status, answer.json["type"]) == (422, "/problems/invalid-request"), answer.body
+    assert answer.status == 422, answer.body
+    assert answer.json["type"] == "/problems/invalid-request", answer.body
     assert len(answer.body) < 2000
     assert service.calls == []
 
@@ -380,7 +396,8 @@ async def test_a_replayed_response_takes_its_votes_from_the_certificate(service:
     app = create_app(service, make_config(tmp_path, node_id="node-3"))
     await service.names.create(RepositoryName("a", "b"), by=Credential(), head=None, key="k")
     answer = await create(app, "a/b", **{"Idempotency-Key": "k"})
-    assert (answer.json["committed_on"], answer.json["peers_confirmed"]) == (["node-1", "node-2"], 1)
+    assert answer.json["committed_on"] == ["node-1", "node-2"]
+    assert answer.json["peers_confirmed"] == 1
 
 
 async def test_a_transaction_lookup_uses_the_base_version_from_the_url(app: Any, service: FakeService) -> None:
@@ -391,11 +408,15 @@ async def test_a_transaction_lookup_uses_the_base_version_from_the_url(app: Any,
     assert (await ask(app, "GET", address)).status == 404
     service.outcomes_at[txn, base] = TransactionRecord(txn, base.repository, "", NodeId(""), "", 0, OutcomeKind.ABORTED)
     bare = (await ask(app, "GET", address.replace("alice", "Alice"))).json
-    assert (bare["outcome"], bare["actor"], bare["submitted_at"]) == ("aborted", "", None)
+    assert bare["outcome"] == "aborted"
+    assert bare["actor"] == ""
+    assert bare["submitted_at"] is None
     service.fate = OutcomeKind.UNKNOWN
     await create(app)
     whole = (await ask(app, "GET", address)).json
-    assert (whole["outcome"], whole["kind"], len(whole["votes"])) == ("aborted", "create", 3)
+    assert whole["outcome"] == "aborted"
+    assert whole["kind"] == "create"
+    assert len(whole["votes"]) == 3
 
 
 @pytest.mark.parametrize("query", ["repo=a/b", "base=1", "repo=a/b&base=-1", "repo=../b&base=1", "repo=a/b&base=1&base=2"])

@@ -40,9 +40,12 @@ async def test_a_cached_read_gets_304_with_the_same_headers(app: Any) -> None:
     for template in sorted(READS.keys() - NOT_KEPT - NEEDS_A_DISK):
         path = template.format_map(PARTS) + "?for=ada/web" * (template == "/-/last-use")
         first = await ask(app, "GET", path)
-        assert (first.status, first.headers["cache-control"]) == (200, "private, no-cache"), template
+        assert first.status == 200, template
+        assert first.headers["cache-control"] == "private, no-cache", template
         again = await ask(app, "GET", path, headers={"If-None-Match": first.headers["etag"]})
-        assert (again.status, again.body, stable_headers(again)) == (304, b"", stable_headers(first)), template
+        assert again.status == 304, template
+        assert again.body == b"", template
+        assert stable_headers(again) == stable_headers(first), template
         assert "content-length" not in again.headers, template
         assert "ETag" in READS[template]["responses"]["304"]["headers"], template
         assert [each["name"] for each in READS[template]["parameters"]].count("If-None-Match") == 1, template
@@ -58,7 +61,8 @@ async def test_a_change_produces_a_new_etag(app: Any) -> None:
     kept = {"If-None-Match": (await ask(app, "GET", "/repos")).headers["etag"]}
     await ask(app, "POST", "/repos", json_body={"repo_id": "ada/more"})
     after = await ask(app, "GET", "/repos", headers=kept)
-    assert (after.status, after.headers["etag"] == kept["If-None-Match"]) == (200, False)
+    assert after.status == 200
+    assert after.headers["etag"] != kept["If-None-Match"]
 
 
 async def test_a_revoked_client_is_refused_even_if_it_has_a_cached_response(app: Any, service: FakeService) -> None:
@@ -69,7 +73,8 @@ async def test_a_revoked_client_is_refused_even_if_it_has_a_cached_response(app:
     service.access = FakeAccess(access(accounts))
     for given in (tag, "*"):
         answer = await ask(app, "GET", REPO, headers={**bob, "If-None-Match": given})
-        assert (answer.status, "etag" in answer.headers) == (404, False)
+        assert answer.status == 404
+        assert "etag" not in answer.headers
 
 
 async def test_writes_and_probes_are_never_cached(app: Any) -> None:
@@ -78,4 +83,6 @@ async def test_writes_and_probes_are_never_cached(app: Any) -> None:
     answers.append(await ask(app, "POST", "/repos", json_body={"repo_id": "ada/more"}, headers=anything))
     answers.append(await ask(app, "DELETE", REPO, headers=anything))
     for answer in answers:
-        assert (answer.status < 300, answer.headers["cache-control"], "etag" in answer.headers) == (True, "no-store", False)
+        assert answer.status < 300
+        assert answer.headers["cache-control"] == "no-store"
+        assert "etag" not in answer.headers

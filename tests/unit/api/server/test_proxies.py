@@ -41,7 +41,8 @@ async def test_a_header_may_arrive_in_pieces_and_the_bytes_after_it_stay_unread(
             theirs.send(piece)
             for _ in range(5):
                 await asyncio.sleep(0)
-        assert (await reading, ours.recv(100)) == (client, b"SSH-2.0")
+        assert await reading == client
+        assert ours.recv(100) == b"SSH-2.0"
 
 
 @pytest.mark.parametrize("start", [b"POST / HTTP/1.1", b"PU", b"G", b"\x16\x03", b"SSH-2.0", b"\r\nGET"])

@@ -231,7 +231,8 @@ def test_a_token_can_be_replaced_only_by_rotating_it(node: AccessNode) -> None:
         tokens.create(node.url, bob, "read", Recorder(), may="all", days=None)
     tokens.rotate(node.url, bob, "read", Recorder(as_json=True), days=None)
     held = node.record("bob")["tokens"]
-    assert (held["read"]["may"], held["read~"]["may"]) == ("read", "read")
+    assert held["read"]["may"] == "read"
+    assert held["read~"]["may"] == "read"
     with refused(Exit.NOT_FOUND, "bob has no token x; see: gitquorum token list --user bob"):
         tokens.rotate(node.url, bob, "x", Recorder(), days=None)
 

@@ -57,7 +57,8 @@ def test_the_audit_verifies_history_across_handovers(recorded, tmp_path, capsys)
         "removed",
     ]
     first, *_, handover, last = (each["change"] for each in lines(recorded, tmp_path, capsys, repository="bob/site"))
-    assert (first, last) == ("created", "renamed: bob/web → bob/site")
+    assert first == "created"
+    assert last == "renamed: bob/web → bob/site"
     assert handover.endswith("→ node-1 node-3 node-4")
 
 

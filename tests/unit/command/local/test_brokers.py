@@ -68,7 +68,8 @@ def rabbitmq_at(monkeypatch: pytest.MonkeyPatch, start: Endpoints | RabbitmqRefu
 def test_a_locally_installed_rabbitmq_is_preferred(home: Home, cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
     rabbitmq_at(monkeypatch, Endpoints(5001, 5002, 1))
     chosen = brokers.choose(home, cluster, "auto", Recorder())
-    assert (chosen.broker.kind, chosen.broker.amqp_port) == ("local", 5001)
+    assert chosen.broker.kind == "local"
+    assert chosen.broker.amqp_port == 5001
     assert home.load() == chosen
     words = brokers.passwords(home, cluster)
     assert len(set(words.values())) == 3
@@ -118,7 +119,8 @@ def test_a_broker_url_is_passed_to_every_node(home: Home, cluster: Cluster, gree
     port, seen = greeting
     url = f"amqp://app:secret@127.0.0.1:{port}/team"
     chosen = brokers.choose(home, cluster, url, Recorder())
-    assert (chosen.broker.kind, chosen.broker.wanted) == ("url", url)
+    assert chosen.broker.kind == "url"
+    assert chosen.broker.wanted == url
     assert "secret" not in chosen.broker.title
     assert {Config.from_file(node.config).amqp_url for node in cluster.nodes} == {url}
     assert not brokers.broker_of(home, chosen).ours

@@ -47,7 +47,9 @@ def test_all_nodes_can_verify_each_other_and_log_in_to_the_broker(project: Path)
     assert {user["name"] for user in described["users"]} == {"node-1", "node-2", "node-3", "gitquorum-operator"} == set(words)
     for config in configs(project):
         assert config.amqp_url == f"amqp://{config.node_id}:{words[config.node_id]}@rabbitmq:5672/gitquorum"
-        assert (config.cluster, config.transport, config.queue_type) == ("berlin", "amqp", "classic")
+        assert config.cluster == "berlin"
+        assert config.transport == "amqp"
+        assert config.queue_type == "classic"
         assert config.urls[config.me] == f"http://{config.node_id}:3001"
         Keyring(config.me, read_private(config.private_key), {NodeId(m.id): m.public_keys for m in config.members})
 
@@ -253,7 +255,9 @@ def test_missing_lines_are_added_to_an_existing_env_file(project: Path) -> None:
     assert text.startswith(own + "\n")
     assert "theirs" not in text
     found = env(project)
-    assert (found["GITQUORUM_PORT_1"], found["GITQUORUM_PORT_2"], found["BASE_IMAGE"]) == ("3001", "9002", "local/python")
+    assert found["GITQUORUM_PORT_1"] == "3001"
+    assert found["GITQUORUM_PORT_2"] == "9002"
+    assert found["BASE_IMAGE"] == "local/python"
 
 
 def test_a_broker_cluster_is_configured_with_quorum_queues_and_all_broker_addresses(project: Path) -> None:

@@ -40,7 +40,9 @@ def test_adding_nodes_preserves_the_existing_keys_and_helm_values():
     assert init("dev/git", "--nodes", "5") == init("dev/git") == Exit.OK
     keys = [public_text(read_private(Path(f"git-helm/keys/git-{pod}.pem"))) for pod in range(5)]
     assert json.loads(VALUES.read_text()) == {**before, "publicKeys": keys}
-    assert (before["publicKeys"], before["founders"], before["publicUrl"]) == (keys[:3], 3, "https://git.example.org")
+    assert before["publicKeys"] == keys[:3]
+    assert before["founders"] == 3
+    assert before["publicUrl"] == "https://git.example.org"
     assert Path("git-helm/keys/ca.pem").read_bytes() == ca
     assert before.keys() <= yaml.safe_load((CHART / "values.yaml").read_text()).keys()
 

@@ -35,8 +35,12 @@ def test_all_nodes_can_verify_each_other(home: Home) -> None:
 def test_the_configuration_contains_all_paths_and_addresses(home: Home) -> None:
     node = init(home, nodes=2, base_port=4001, name="berlin").nodes[1]
     config = Config.from_file(node.config)
-    assert (config.node_id, config.port, config.cluster, config.transport) == ("node-2", 4002, "berlin", "direct")
-    assert (config.data_dir, config.private_key) == (node.data, node.key)
+    assert config.node_id == "node-2"
+    assert config.port == 4002
+    assert config.cluster == "berlin"
+    assert config.transport == "direct"
+    assert config.data_dir == node.data
+    assert config.private_key == node.key
     assert [member.url for member in config.members] == ["http://127.0.0.1:4001", "http://127.0.0.1:4002"]
 
 
@@ -72,7 +76,8 @@ def test_setting_the_broker_changes_two_lines_and_keeps_manual_edits(home: Home)
     direct = path.read_text()
     set_transport(path, "amqp://node-1:p%40ss@127.0.0.1:5672/gitquorum")
     config = Config.from_file(path)
-    assert (config.transport, config.amqp_url) == ("amqp", "amqp://node-1:p%40ss@127.0.0.1:5672/gitquorum")
+    assert config.transport == "amqp"
+    assert config.amqp_url == "amqp://node-1:p%40ss@127.0.0.1:5672/gitquorum"
     assert config.prepare_timeout_s == 7.5
     assert "# slow disks" in path.read_text()
     set_transport(path, None)

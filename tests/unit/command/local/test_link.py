@@ -73,7 +73,8 @@ def test_cross_region_addresses_are_routed_through_the_link(home):
     hosts = [member.url.removeprefix("http://").partition(":")[0] for member in second.members]
     assert hosts == ["127.0.2.2", "127.0.0.1", "127.0.0.1", "127.0.2.2"]
     assert "@127.0.2.2:" in second.amqp_url
-    assert (second.existing_cluster, second.access_max_age_s) == (True, 86_400)
+    assert second.existing_cluster is True
+    assert second.access_max_age_s == 86_400
     assert [member.id for member in first.members] == ["node-1"]
     assert "@127.0.0.1:5672/" in first.amqp_url
 

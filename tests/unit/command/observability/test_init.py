@@ -44,7 +44,8 @@ def shell(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.Captur
 def test_the_command_suggested_by_doctor_adds_an_alert_receiver(shell: Shell) -> None:
     assert "alerts reach nobody" in shell(*COMPOSE)
     (found,) = shell.doctor()
-    assert (found["state"], found["detail"]) == ("note", "alerts reach nobody")
+    assert found["state"] == "note"
+    assert found["detail"] == "alerts reach nobody"
     said = shell(*found["fix"].replace("URL", HOOK).split()[1:])
     assert "nobody" not in said
     assert "secret" not in said + Path(".env").read_text()

@@ -46,7 +46,8 @@ def refusal(machine, run, code=Exit.FAILED) -> str:
     """Returns the errors of a run that must fail and change nothing."""
     before = machine.files()
     result = run()
-    assert (result.code, machine.files()) == (code, before), result.err
+    assert result.code == code, result.err
+    assert machine.files() == before, result.err
     return result.err
 
 
@@ -54,17 +55,23 @@ def test_the_service_user_owns_the_folder_and_root_owns_the_unit(machine) -> Non
     (machine.folder / "data/lost+found").mkdir(parents=True)
     assert found(machine, "--cluster", "berlin").code == Exit.OK
     config = Config.from_file(machine.folder / "node.toml")
-    assert (config.cluster, config.client_url, config.replicas, config.mutual_tls) == ("berlin", machine.url, 3, "strict")
+    assert config.cluster == "berlin"
+    assert config.client_url == machine.url
+    assert config.replicas == 3
+    assert config.mutual_tls == "strict"
     owners = {(path.stat().st_uid, path.stat().st_mode & 0o077) for path in (machine.folder, *machine.folder.glob("*.*"))}
-    assert (owners, config.data_dir.stat().st_uid) == ({(UID, 0)}, UID)
-    assert (machine.unit.stat().st_uid, machine.unit.stat().st_mode & 0o777) == (os.getuid(), 0o644)
+    assert owners == {(UID, 0)}
+    assert config.data_dir.stat().st_uid == UID
+    assert machine.unit.stat().st_uid == os.getuid()
+    assert machine.unit.stat().st_mode & 0o777 == 0o644
 
 
 def test_a_dry_run_lists_the_checks_and_steps_and_changes_nothing(machine) -> None:
     before = machine.files()
     result = found(machine, "--dry-run", "--json").json
     assert [each["check"] for each in result["checks"] if each["state"] == "ok"] == ["name", "port", "clock", "disk"]
-    assert (result["steps"][0], machine.files()) == ("create the user gitquorum", before)
+    assert result["steps"][0] == "create the user gitquorum"
+    assert machine.files() == before
 
 
 def test_every_failed_check_is_reported_with_its_fix(machine, monkeypatch) -> None:
@@ -123,7 +130,8 @@ def test_a_join_changes_nothing_while_the_inviter_is_silent(machine) -> None:
 )
 def test_bad_arguments_are_refused_without_showing_a_password(machine, words, said) -> None:
     errors = refusal(machine, lambda: machine.run("setup", *words.split()), Exit.USAGE)
-    assert (said in errors, "geheim" in errors) == (True, False), errors
+    assert said in errors, errors
+    assert "geheim" not in errors, errors
 
 
 @pytest.mark.parametrize("left", ["node.toml", "key.pem", "data/.journal/journal.db", "cluster.json"])
@@ -223,7 +231,8 @@ def test_a_certificate_is_copied_for_the_node_if_it_covers_its_name(machine, tmp
     assert machine.run("install-certificate", **own).code == Exit.OK
     assert (machine.folder / "cert.pem").read_bytes() == (tmp_path / "fullchain.pem").read_bytes()
     key = (machine.folder / "tls.pem").stat()
-    assert (key.st_uid, key.st_mode & 0o777) == (UID, 0o600)
+    assert key.st_uid == UID
+    assert key.st_mode & 0o777 == 0o600
 
 
 @pytest.mark.skipif(not IS_ROOT, reason="only root has rights to give up")
@@ -236,7 +245,8 @@ def test_doctor_names_a_file_that_only_root_can_read_and_its_command_fixes_that(
     os.chown(machine.folder / "tls.pem", 0, 0)
     (command,) = commands()
     subprocess.run(shlex.split(command), check=True)
-    assert (commands(), (machine.folder / "tls.pem").stat().st_uid) == ([], UID)
+    assert commands() == []
+    assert (machine.folder / "tls.pem").stat().st_uid == UID
 
 
 def test_a_node_that_keeps_exiting_ends_the_wait(machine, monkeypatch) -> None:
@@ -256,7 +266,9 @@ def test_root_writes_nothing_through_the_links_or_the_unit_that_the_service_user
     assert machine.run("setup").code == Exit.OK
     assert "planted" not in machine.unit.read_text()
     assert "cannot be written" in machine.run("node", "reset", "node-1", "--yes").err
-    assert (list(machine.home.iterdir()), machine.home.stat().st_uid, os.getresuid()) == ([], 0, (0, 0, 0))
+    assert list(machine.home.iterdir()) == []
+    assert machine.home.stat().st_uid == 0
+    assert os.getresuid() == (0, 0, 0)
 
 
 def test_a_folder_from_init_is_refused_but_commands_find_it(machine) -> None:
@@ -285,14 +297,16 @@ def test_commands_use_the_machines_node_only_if_nothing_else_is_chosen(machine, 
 
     assert found(machine).code == Exit.OK
     (machine.folder / "cluster.json").write_text("planted")
-    assert (code(), code("-C", str(machine.folder))) == (Exit.OK, Exit.OK)
+    assert code() == Exit.OK
+    assert code("-C", str(machine.folder)) == Exit.OK
     assert code("-C", "elsewhere") == code(GITQUORUM_HOME="elsewhere") == Exit.NOT_FOUND
 
     logins = machine.home / ".config/gitquorum/logins.json"
     logins.parent.mkdir(parents=True)
     for url, expected in (("https://127.0.0.9", Exit.NOT_FOUND), (machine.url, Exit.OK)):
         logins.write_text(f'[{{"urls": ["{url}"]}}]')
-        assert (code(), machine.run("node", "reset", "node-1").code) == (Exit.NOT_FOUND, expected)
+        assert code() == Exit.NOT_FOUND
+        assert machine.run("node", "reset", "node-1").code == expected
     logins.unlink()
 
     assert "nothing to stop" in refusal(machine, lambda: machine.run("down", "--purge", "--yes"), Exit.OK)
@@ -301,7 +315,8 @@ def test_commands_use_the_machines_node_only_if_nothing_else_is_chosen(machine, 
         assert "systemctl stop gitquorum" in refusal(machine, lambda: machine.run("down"), Exit.USAGE)
     for words in ("kill node-1", "start node-1", "env", "link cut", "broker kill", "broker start"):
         said = refusal(machine, lambda words=words: machine.run(*words.split()), Exit.NOT_FOUND)
-        assert ("systemctl start gitquorum" in said, "gitquorum up" in said) == (True, False)
+        assert "systemctl start gitquorum" in said
+        assert "gitquorum up" not in said
 
     with monkeypatch.context() as guest:
         guest.setattr(os, "access", lambda *_: False)

@@ -26,4 +26,5 @@ async def test_the_journal_stays_intact_if_no_new_file_can_be_created(tmp_path, 
     assert journal.failed
     reopened = SqliteJournal.open(tmp_path, node="node-1", cluster="test")
     await reopened.close()
-    assert (reopened.identity, reopened.levels.current) == (journal.identity, FINAL)
+    assert reopened.identity == journal.identity
+    assert reopened.levels.current == FINAL

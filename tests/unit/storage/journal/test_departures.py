@@ -89,8 +89,10 @@ async def test_only_a_promise_and_the_new_voter_set_remain_after_a_departure(jou
     assert await journal.depart(REPO, moved)
 
     loaded = await journal.load(REPO, MEMBERS)
-    assert (loaded.departure, loaded.register) == (moved, Register(REPO, WITHOUT_ME))
-    assert (await journal.find("push"), await journal.inline_pack(ref)) == (None, None)
+    assert loaded.departure == moved
+    assert loaded.register == Register(REPO, WITHOUT_ME)
+    assert await journal.find("push") is None
+    assert await journal.inline_pack(ref) is None
     assert not await journal.integrity.file_prefixes()
     assert await journal.summaries(0, 9) == (5, [])
     assert await journal.integrity.verify(REPO, 0) == ([], None)

@@ -547,9 +547,12 @@ async def test_a_second_process_is_refused_with_an_error_naming_the_lock_holder(
 async def test_j1_a_deferred_commit_is_written_with_the_next_write(journal: SqliteJournal) -> None:
     later = journal.write(commit(create()), at_ms=1, later=True)
     await asyncio.sleep(0.05)
-    assert (later.done(), journal.commits) == (False, 0)
+    assert not later.done()
+    assert journal.commits == 0
     _, record = await journal.write(promise(ballot(1)), at_ms=1)
-    assert (later.done(), record.committed.version, journal.commits) == (True, 1, 1)
+    assert later.done()
+    assert record.committed.version == 1
+    assert journal.commits == 1
 
 
 async def test_j1_a_deferred_commit_is_flushed_after_a_delay_or_on_close(tmp_path: Path) -> None:

@@ -42,9 +42,12 @@ async def open_(request: pytest.FixtureRequest, tmp_path: Path) -> AsyncIterator
 async def test_every_start_is_counted_and_has_a_unique_id(open_: Open) -> None:
     first = (await open_()).epochs.epoch
     second = (await open_()).epochs.epoch
-    assert (first.boot, second.boot) == (1, 2)
+    assert first.boot == 1
+    assert second.boot == 2
     assert first.boot_id != second.boot_id
-    assert (first.journal, first.incarnation, first.writes) == (second.journal, 1, 0)
+    assert first.journal == second.journal
+    assert first.incarnation == 1
+    assert first.writes == 0
     assert second.behind(first) == ""
     assert first.behind(second)
 
@@ -53,9 +56,12 @@ async def test_every_durable_write_of_a_record_is_counted_once(open_: Open) -> N
     journal = await open_()
     for op in (promise(ballot(1)), promise(ballot(1)), accept(ballot(1, 1), create()), commit(create())):
         await journal.write(op, at_ms=1)
-    assert (journal.epochs.epoch.writes, journal.epochs.epoch.writes_at_boot) == (3, 0)  # a repeated promise writes nothing
+    # A repeated promise writes nothing.
+    assert journal.epochs.epoch.writes == 3
+    assert journal.epochs.epoch.writes_at_boot == 0
     journal = await open_()
-    assert (journal.epochs.epoch.writes, journal.epochs.epoch.writes_at_boot) == (3, 3)
+    assert journal.epochs.epoch.writes == 3
+    assert journal.epochs.epoch.writes_at_boot == 3
 
 
 async def test_the_rejoin_flag_can_be_set_after_a_cancelled_attempt_to_clear_it(open_: Open) -> None:
@@ -70,7 +76,10 @@ async def test_the_rejoin_flag_can_be_set_after_a_cancelled_attempt_to_clear_it(
     await journal.mark_rejoining("later", 9)
     journal = await open_()
     record = journal.epochs.member_record
-    assert (record.state, record.reason, record.since_ms, record.tried) == (MemberState.REJOINING, "lost", 6, 2)
+    assert record.state == MemberState.REJOINING
+    assert record.reason == "lost"
+    assert record.since_ms == 6
+    assert record.tried == 2
 
 
 async def test_a_journal_remembers_the_founders_and_the_first_reason_for_a_rejoin(open_: Open) -> None:
@@ -78,14 +87,18 @@ async def test_a_journal_remembers_the_founders_and_the_first_reason_for_a_rejoi
     assert journal.epochs.member_record.state is MemberState.NEW
     await journal.epochs.found(("a", "b"), 5)
     journal = await open_()
-    assert (journal.epochs.member_record.state, journal.epochs.member_record.founders) == (MemberState.MEMBER, ("a", "b"))
+    assert journal.epochs.member_record.state == MemberState.MEMBER
+    assert journal.epochs.member_record.founders == ("a", "b")
     await journal.mark_rejoining("lost", 6)
     await journal.mark_rejoining("later", 7)
     await journal.epochs.keep_attempt(3)
     await journal.epochs.keep_attempt(2)
     journal = await open_()
     record = journal.epochs.member_record
-    assert (record.state, record.reason, record.since_ms, record.tried) == (MemberState.REJOINING, "lost", 6, 3)
+    assert record.state == MemberState.REJOINING
+    assert record.reason == "lost"
+    assert record.since_ms == 6
+    assert record.tried == 3
     await asyncio.gather(journal.epochs.add_founders(("c",)), journal.epochs.clear_rejoining(3, ((B, 4),), 8))
     journal = await open_()
     assert journal.epochs.member_record.state is MemberState.MEMBER
@@ -130,7 +143,8 @@ async def test_the_observed_epochs_of_peers_are_remembered(open_: Open) -> None:
 def test_an_epoch_is_serialized_with_stable_field_names() -> None:
     epoch = JournalEpoch(1, "j", 2, "x", 7, writes_at_boot=5)
     text = '{"incarnation":1,"journal":"j","boot":2,"nonce":"x","writes":7,"began":5,"lost":false}'
-    assert (epoch_to_text(epoch), epoch_from_text(text)) == (text, epoch)
+    assert epoch_to_text(epoch) == text
+    assert epoch_from_text(text) == epoch
 
 
 async def test_acceptor_records_are_listed_in_order_of_repository_name(open_: Open) -> None:
@@ -146,10 +160,15 @@ async def test_acceptor_records_are_listed_in_order_of_repository_name(open_: Op
     assert [record.repository for record in first] == [REPO, other]
     assert more
     last, more = await journal.epochs.records(other, 2, MEMBERS)
-    assert ([record.repository for record in last], more) == ([third], False)
-    assert (first[0].voters, first[0].committed.version, first[0].accepted) == (create().voters, 1, None)
+    assert [record.repository for record in last] == [third]
+    assert more is False
+    assert first[0].voters == create().voters
+    assert first[0].committed.version == 1
+    assert first[0].accepted is None
     assert first[1].accepted == Accepted(ballot(1, 1), create(repository=other).base, create(repository=other))
-    assert (last[0].voters, last[0].promised, last[0].committed.version) == (MEMBERS, ballot(7), 0)
+    assert last[0].voters == MEMBERS
+    assert last[0].promised == ballot(7)
+    assert last[0].committed.version == 0
 
 
 async def test_a_restored_record_is_stored_with_its_packs(open_: Open) -> None:
@@ -159,7 +178,8 @@ async def test_a_restored_record_is_stored_with_its_packs(open_: Open) -> None:
     change = update(create(), "t1", point(), packs=(reference,))
     op = RejoinOp(REPO, ballot(9), Accepted(ballot(4, 1), change.base, change))
     _, record = await journal.write(op, at_ms=1, packs=(inline,))
-    assert (record.promised, record.in_doubt) == (ballot(9), change)
+    assert record.promised == ballot(9)
+    assert record.in_doubt == change
     journal = await open_()
     assert (await journal.load(REPO, MEMBERS)).record == record
     assert await journal.inline_pack(reference) == inline

@@ -103,7 +103,9 @@ async def test_the_journal_identity_survives_a_restart(bench: Bench) -> None:
     before = bench.journal.identity
     await bench.restart()
     assert bench.journal.identity == before
-    assert (before.node, before.cluster, before.incarnation) == (ME, "test", 1)
+    assert before.node == ME
+    assert before.cluster == "test"
+    assert before.incarnation == 1
     assert before.journal
 
 
@@ -239,7 +241,10 @@ async def test_a_deleted_repository_keeps_its_voters_and_can_be_created_again(be
     gone = delete(second, "t-3")
     await bench.commit_all(first, second, gone)
     deleted = (await bench.load()).register
-    assert (deleted.exists, deleted.deleted_at_version, dict(deleted.refs), deleted.voters) == (False, 3, {}, OTHERS)
+    assert deleted.exists is False
+    assert deleted.deleted_at_version == 3
+    assert dict(deleted.refs) == {}
+    assert deleted.voters == OTHERS
     assert await bench.journal.repositories("", 10) == []
     again = create("t-4", base=gone.position)
     await bench.commit_all(again)
@@ -256,7 +261,8 @@ async def test_an_acceptance_is_refused_if_a_higher_promise_arrives_between_chec
     claim = bench.journal.write(promise(ballot(5)), at_ms=1)
     late = bench.journal.write(accept(ballot(4, 1), create()), at_ms=1)
     (claimed, _), (refused, record) = await asyncio.gather(claim, late)
-    assert (claimed, refused) == (DONE, REFUSED)
+    assert claimed == DONE
+    assert refused == REFUSED
     assert record == AcceptorRecord(promised=ballot(5))
     assert (await bench.load()).record == record
 

@@ -76,7 +76,8 @@ async def test_a_rejoin_rebuilds_the_journal_if_reindexing_leaves_damaged_pages(
     await journal.close()
     again = opened(tmp_path)
     try:
-        assert (again.epochs.member_record.state, again.epochs.member_record.reason) == (MemberState.REJOINING, "damaged")
+        assert again.epochs.member_record.state == MemberState.REJOINING
+        assert again.epochs.member_record.reason == "damaged"
         assert (await again.load(REPO, MEMBERS)).register.position == FIRST.position, "the file was believed"
         assert not list((tmp_path / FOLDER_NAME).glob("damaged-*"))
     finally:

@@ -206,7 +206,8 @@ async def test_a_wrong_digest_in_a_damaged_row_is_not_treated_as_a_divergence(tm
         await damage(journal, "UPDATE history SET digest = ? WHERE version = 1", "0" * 64)
         with pytest.raises(JournalDamaged) as caught:
             await journal.write(commit(FIRST), at_ms=1)
-        assert (caught.value.part, caught.value.version) == (PART.HISTORY, 1)
+        assert caught.value.part == PART.HISTORY
+        assert caught.value.version == 1
     finally:
         await journal.close()
 

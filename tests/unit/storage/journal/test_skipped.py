@@ -53,7 +53,8 @@ async def test_a_snapshot_advances_the_committed_version_and_never_lowers_it(jou
     before = await journal.load(REPO, MEMBERS)
     assert await skip_to(journal, 6) is WriteVerdict.DONE
     after = await journal.load(REPO, MEMBERS)
-    assert (after.register, after.record) == (VALUES[6], before.record.at(VALUES[6].position))
+    assert after.register == VALUES[6]
+    assert after.record == before.record.at(VALUES[6].position)
     assert [await journal.inline_pack(pack(number)[0]) is not None for number in (3, 6, 7)] == [True, True, False]
     assert await skip_to(journal, 5) is WriteVerdict.REPEATED
     assert (await journal.load(REPO, MEMBERS)).register == VALUES[6]
@@ -62,7 +63,8 @@ async def test_a_snapshot_advances_the_committed_version_and_never_lowers_it(jou
 async def test_skipped_history_is_not_reported_as_damaged(journal: Journal) -> None:
     await skip_to(journal, 5)
     await skip_to(journal, 9)
-    assert (await journal.skipped(REPO), await journal.with_skipped("", 10)) == (range(3, 9), [REPO])
+    assert await journal.skipped(REPO) == range(3, 9)
+    assert await journal.with_skipped("", 10) == [REPO]
     assert await journal.history(REPO, 0, 100) == tuple(ENTRIES[:2])
     assert await journal.history(REPO, 4, 100) == (ENTRIES[4],)
     for since in (2, 5, 7):
@@ -82,5 +84,6 @@ async def test_skipped_history_is_backfilled_from_newest_to_oldest(journal: Jour
     assert await journal.with_skipped("", 10) == []
     assert await journal.history(REPO, 0, 100) == tuple(ENTRIES)
     assert await journal.find(CHANGES[3].txns[0]) == (REPO, ENTRIES[3])
-    assert (journal.sequence, [each.version for each in await journal.recent(1)]) == (sequence, [9])
+    assert journal.sequence == sequence
+    assert [each.version for each in await journal.recent(1)] == [9]
     assert await journal.integrity.verify(REPO, 0) == ([], None)

@@ -171,7 +171,8 @@ class Node:
 
 def check_rights(stored, model):
     assert stored.index.terms("", "a", 999) == model.index.terms("", "a", 999)
-    assert (dict(stored.records), dict(stored.unreadable)) == (dict(model.records), dict(model.unreadable))
+    assert dict(stored.records) == dict(model.records)
+    assert dict(stored.unreadable) == dict(model.unreadable)
     assert [stored.token(64 * each) for each in "abcd"] == [model.token(64 * each) for each in "abcd"]
 
 
@@ -202,7 +203,8 @@ def check_refs(stored, model):
     refs = stored.refs
     plain = model.refs
     assert set(refs.resident) == set(plain) & set(RESIDENT)
-    assert (stored.value, len(refs)) == (model.value, len(plain))
+    assert stored.value == model.value
+    assert len(refs) == len(plain)
     assert sorted(refs.items()) == sorted(plain.items())
     assert [refs.get(tag) for tag in TAGS] == [plain.get(tag) for tag in TAGS]
     for name in ("refs/tags/list/a", "refs/tags/list", "refs/tags/repo", entry_tag("a/x") + "/below", entry_tag("c/new")):
@@ -422,7 +424,8 @@ async def test_a_record_with_a_lost_blob_is_unreadable_until_the_blob_is_back(tm
             rights = await node.follow()
             assert node.follower.incomplete
             assert set(tags) <= set(rights.unreadable)
-            assert (rights.named("a/x").public, rights.named("a/x").archived) == (False, True)
+            assert rights.named("a/x").public is False
+            assert rights.named("a/x").archived is True
             await until(lambda: not node.follower._list.unsaved)
             await node.stop()
             await node.start()

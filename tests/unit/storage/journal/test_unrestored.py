@@ -27,7 +27,8 @@ async def test_a_damaged_list_of_unrestored_repositories_forces_a_rejoin(tmp_pat
         await journal.epochs.clear_rejoining(2, (), 0)
         await journal.epochs.mark_restored("a/one")
     async with opened(tmp_path) as journal:
-        assert (journal.epochs.member_record.state, journal.epochs.unrestored) == (MemberState.MEMBER, {"a/two"})
+        assert journal.epochs.member_record.state == MemberState.MEMBER
+        assert journal.epochs.unrestored == {"a/two"}
     sql(tmp_path, "UPDATE unrestored SET repository = 'a/twn'")
     async with opened(tmp_path) as journal:
         assert journal.epochs.member_record.state is MemberState.REJOINING
@@ -39,7 +40,8 @@ async def test_a_damaged_row_never_makes_a_repository_count_as_restored(tmp_path
         await epochs.set_unrestored({"a/1", "a/2"})
         await epochs.add_unrestored({"a/2", "a/3", "a/4", "a/5"})
         await epochs.mark_restored("a/1", "a/3", "a/unknown")
-        assert (len(epochs.unrestored), epochs.unrestored_page("a/2", 1)) == (3, ["a/4"])
+        assert len(epochs.unrestored) == 3
+        assert epochs.unrestored_page("a/2", 1) == ["a/4"]
         assert [each in epochs.unrestored for each in ("a/1", "a/2", "a/3", "a/4")] == [False, True, False, True]
         sql(tmp_path, "UPDATE unrestored SET repository = 'a/6' WHERE repository = 'a/5'")
         assert "a/5" in epochs.unrestored

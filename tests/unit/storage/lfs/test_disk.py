@@ -150,7 +150,8 @@ async def test_a_reader_that_stalls_and_leaves_costs_two_steps_and_keeps_no_file
     async with aclosing(files.read(FILE, 0)) as pieces:
         await anext(pieces)
     files.close()
-    assert (max(ends), open_files(tmp_path)) == (500_000, [])
+    assert max(ends) == 500_000
+    assert open_files(tmp_path) == []
 
 
 @pytest.mark.usefixtures("small_steps")
